@@ -68,33 +68,42 @@ pub fn choose_folder<'a>(
     target: Option<&CellEvidence>,
 ) -> Result<Option<&'a FolderSummary>, LifeError> {
     let own = target.and_then(|cell| cell.folder.as_deref());
-    let can_be_meant = |folder: &&FolderSummary| {
-        in_store.contains(&folder.name)
-            && folder.until_seconds != 0
-            && evidence.writer(&folder.name).is_none()
-            && evidence.successor(&folder.name, own).is_none()
-    };
-    let mut candidates: Vec<_> = evidence.folders.iter().filter(can_be_meant).collect();
+    let mut candidates: Vec<_> =
+        evidence.folders.iter().filter(|folder| can_be_meant(evidence, in_store, own, folder)).collect();
+
     let has_ca = |folder: &FolderSummary| has_ca_of(target?, folder);
     if candidates.iter().any(|folder| has_ca(folder) == Some(true)) {
         candidates.retain(|folder| has_ca(folder) != Some(false));
     }
+
     let used: Vec<_> = candidates.iter().copied().filter(|folder| !is_unused(folder)).collect();
     candidates
         .retain(|folder| !is_unused(folder) || used.is_empty() || used.iter().any(|used| ran_at_end_of(folder, used)));
+
     let has_unread = evidence.unreadable().any(|folder| in_store.contains(&folder.name));
     match candidates[..] {
         [] => Ok(None),
         [only] if !has_unread => Ok(Some(only)),
         _ => {
-            let others = has_unread.then(|| "and others, which this key does not open".to_string());
             let describe = |folder| match has_ca(folder) {
                 Some(false) => format!("{}, which had another CA than this cell", describe(folder)),
                 Some(true) | None => describe(folder),
             };
-            Err(LifeError::SeveralCells(candidates.into_iter().map(describe).chain(others).collect()))
+            let mut described: Vec<String> = candidates.into_iter().map(describe).collect();
+            if has_unread {
+                described.push("and others, which this key does not open".to_string());
+            }
+            Err(LifeError::SeveralCells(described))
         }
     }
+}
+
+/// `own` is the folder of the cell that is being restored.
+fn can_be_meant(evidence: &Evidence, in_store: &[String], own: Option<&str>, folder: &FolderSummary) -> bool {
+    in_store.contains(&folder.name)
+        && folder.until_seconds != 0
+        && evidence.writer(&folder.name).is_none()
+        && evidence.successor(&folder.name, own).is_none()
 }
 
 /// Returns whether a folder's cell never had data, as that of a rehearsal which was refused.
@@ -106,7 +115,8 @@ fn is_unused(folder: &FolderSummary) -> bool {
 
 /// Returns whether a folder's cell may have been lost together with that of another folder.
 fn ran_at_end_of(folder: &FolderSummary, other: &FolderSummary) -> bool {
-    (folder.oldest_seconds..=folder.until_seconds + quiet_seconds(folder).cast_signed()).contains(&other.until_seconds)
+    let running_until = folder.until_seconds + quiet_seconds(folder).cast_signed();
+    (folder.oldest_seconds..=running_until).contains(&other.until_seconds)
 }
 
 fn describe(folder: &FolderSummary) -> String {
@@ -114,13 +124,16 @@ fn describe(folder: &FolderSummary) -> String {
         let stays = folder.stays.iter().filter(move |stay| (stay.end() == StayEnd::Open) == open);
         stays.map(|stay| stay.name.as_str()).filter(|name| *name != "default").collect::<BTreeSet<_>>()
     };
-    let (open, until) = (names(true), moment(folder.until_seconds * 1_000));
+
+    let open = names(true);
     let some: String = open.iter().take(3).map(|name| format!(" {name}")).collect();
     let more = if open.len() > 3 { " …" } else { "" };
     let former = match names(false).difference(&open).count() {
         0 => String::new(),
         count => format!(" and moments of {count} former ones"),
     };
+
+    let until = moment(folder.until_seconds * 1_000);
     format!("{} (until {until}, {} tenants beside default:{some}{more}{former})", folder.name, open.len())
 }
 
@@ -137,40 +150,52 @@ pub fn plan_cell(
 ) -> Result<CellPlan, LifeError> {
     let chain: Vec<&String> = [&folder.name].into_iter().chain(&folder.former_folders).collect();
     let lives = evidence.lives();
+
     let is_of_folder = |name: &str| {
         named(&lives, name).iter().flat_map(|life| &life.stays).any(|state| chain.contains(&&state.folder))
     };
     let mut served = target.tenants.iter().filter(|tenant| Residence::of(tenant).is_served());
     let keeps_settings = served.any(|tenant| tenant.name != "default" && !is_of_folder(&tenant.name));
+
     let has_other_ca = has_ca_of(target, folder) == Some(false);
     // Version 0.2.0 does not tell a folder's CA.
     let takes_identity = has_ca_of(target, folder).unwrap_or(folder.cell.is_none() && !target.ca_pem.is_empty());
+
     if !wish.allows_stale {
         if let Some(later) = evidence.successor(&folder.name, target.folder.as_deref()) {
             return Err(LifeError::Superseded(later.name.clone()));
         }
+
         let is_unrestored = |other: &&FolderSummary| {
             has_ca_of(target, other) == Some(true)
                 && evidence.owner(&other.name).is_none()
                 && lives.iter().filter_map(TenantLife::unserved).any(|state| state.folder == other.name)
         };
-        if let Some(matching) = evidence.folders.iter().find(is_unrestored).filter(|_| has_other_ca) {
-            let (cell, folder, matching) = (target.name.clone(), folder.name.clone(), matching.name.clone());
-            return Err(LifeError::MixedUp { cell, folder, matching });
+        if has_other_ca && let Some(matching) = evidence.folders.iter().find(is_unrestored) {
+            return Err(LifeError::MixedUp {
+                cell: target.name.clone(),
+                folder: folder.name.clone(),
+                matching: matching.name.clone(),
+            });
         }
     }
+
     let restore = CellRestore { evidence, target, chain, keeps_settings, wish };
-    let (mut tenants, mut later_folders) = (Vec::new(), BTreeSet::new());
+    let mut tenants = Vec::new();
+    let mut later_folders = BTreeSet::new();
     for name in names {
         let namesakes = named(&lives, name);
         let Some((life, state)) = restore.find(namesakes) else {
             tenants.push((name.clone(), None, RestoreStep::Restore(Box::default())));
             continue;
         };
+
         let step = restore.step(life, state, namesakes);
         let is_wanted = matches!(step, RestoreStep::Restore(_)) && wish.at_seconds.is_none() && !wish.allows_stale;
-        let later = restore.continued(life).filter(|_| is_wanted);
-        later_folders.extend(later.iter().map(|later| later.folder.clone()));
+        let later = if is_wanted { restore.continued(life) } else { None };
+        if let Some(later) = &later {
+            later_folders.insert(later.folder.clone());
+        }
         tenants.push((name.clone(), later.or(Some(state.clone())), step));
     }
     Ok(CellPlan { keeps_settings, has_other_ca, takes_identity, folder: folder.name.clone(), later_folders, tenants })
@@ -178,12 +203,14 @@ pub fn plan_cell(
 
 /// Returns whether a cell has the CA that signed in a folder's cell. `None`: one does not tell.
 pub(crate) fn has_ca_of(cell: &CellEvidence, folder: &FolderSummary) -> Option<bool> {
-    let keys = |pem: &str| -> Vec<KeyDigest> {
-        let all = certificates_of(pem).unwrap_or_default();
-        all.iter().filter_map(|der| Some(Certificate::read(der).ok()?.key_digest())).collect()
-    };
-    let (own, signing) = (keys(&cell.ca_pem), *keys(&folder.cell.as_ref()?.ca_pem).first()?);
-    (!own.is_empty()).then(|| own.contains(&signing))
+    let own = keys_of(&cell.ca_pem);
+    let signing = *keys_of(&folder.cell.as_ref()?.ca_pem).first()?;
+    if own.is_empty() { None } else { Some(own.contains(&signing)) }
+}
+
+fn keys_of(pem: &str) -> Vec<KeyDigest> {
+    let all = certificates_of(pem).unwrap_or_default();
+    all.iter().filter_map(|der| Some(Certificate::read(der).ok()?.key_digest())).collect()
 }
 
 struct CellRestore<'a> {
@@ -212,7 +239,7 @@ impl CellRestore<'_> {
         let is_successor =
             |folder: &str| self.evidence.knows(folder, self.chain[0]) && self.evidence.writer(folder).is_none();
         let Newest::Certain(newest) = life.newest() else { return None };
-        (newest.end() == StayEnd::Open && is_successor(&newest.folder)).then_some(newest)
+        if newest.end() == StayEnd::Open && is_successor(&newest.folder) { Some(newest) } else { None }
     }
 
     fn step(&self, life: &TenantLife<'_>, state: &KnownState, namesakes: &[TenantLife<'_>]) -> RestoreStep {
@@ -221,6 +248,7 @@ impl CellRestore<'_> {
         if life.served().any(is_here) {
             return restore();
         }
+
         // Every cell has a `default`, which never moves.
         if life.name == "default" {
             return match (self.keeps_settings, state.is_blank()) {
@@ -233,6 +261,7 @@ impl CellRestore<'_> {
                 }
             };
         }
+
         if state.end() == StayEnd::Awaited {
             let has_gone_on = |other: &KnownState| {
                 life.includes(other, state) && (other.end() != StayEnd::Moved || !life.includes(state, other))
@@ -244,13 +273,15 @@ impl CellRestore<'_> {
                 restore()
             };
         }
+
         // In a new cell, a tenant of the name only holds its place.
         let is_in_the_way = |held: &&KnownState| !is_here(held) || self.keeps_settings;
         if let Some(served) = namesakes.iter().flat_map(TenantLife::served).find(is_in_the_way) {
             let is_missed = served.stay.uid != life.uid || !life.includes(served, state);
-            let missed = is_missed.then(|| state.clone().into());
+            let missed = if is_missed { Some(state.clone().into()) } else { None };
             return RestoreStep::LeaveOut(LifeError::ServedElsewhere { served: served.clone().into(), missed });
         }
+
         RestoreStep::LeaveOut(match life.newest() {
             _ if self.wish.allows_stale || self.continued(life).is_some() => return restore(),
             Newest::Unknown => return restore(),

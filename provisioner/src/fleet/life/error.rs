@@ -109,7 +109,8 @@ pub enum LifeError {
 /// Returns the advice for a state whose writes the served tenant lacks.
 fn way_beside(missed: Option<&KnownState>) -> String {
     let Some(KnownState { folder, stay, .. }) = missed else { return String::new() };
-    let (name, at) = (&stay.name, moment(stay.until_seconds * 1_000));
+    let name = &stay.name;
+    let at = moment(stay.until_seconds * 1_000);
     format!(
         ", although it lacks writes that this folder has: to look at those, run tenurectl tenant restore {name} --at \
          {at} --as {name}-lost --backup-cell {folder} with the same --backup"

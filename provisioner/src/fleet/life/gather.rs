@@ -48,13 +48,17 @@ impl Witnesses {
     pub async fn ask<E: From<CellsError> + From<ArchiveError>>(&self, tenant: Option<&str>) -> Result<Evidence, E> {
         let scope = SummaryScope { tenant: tenant.map(str::to_string), with_keys: false };
         let mut evidence = self.tenants(&scope).await?;
+
         // The store is read first, so that a cell with the same store never seems to lag.
         let in_store: Vec<FolderSummary> = match &self.store {
             Some(store) => store.summaries(store.folder_names().await?, scope.clone()).try_collect().await?,
             None => Vec::new(),
         };
+
         self.add_folders(&mut evidence, &scope).await;
-        in_store.into_iter().for_each(|folder| evidence.add_copy(folder, None));
+        for folder in in_store {
+            evidence.add_copy(folder, None);
+        }
         Ok(evidence)
     }
 
@@ -84,6 +88,7 @@ impl Witnesses {
             let mut evidence = self.ask::<E>(Some(tenant)).await?;
             evidence.require_folders(None)?;
             let Some(cell) = evidence.behind().and_then(|cell| self.cell(&cell.name)) else { return Ok(evidence) };
+
             if !cell.retry.allows(&mut failures).await {
                 let text =
                     "the backup or the disk is not done with the deletion: see tenurectl backup status, and try again";
@@ -96,6 +101,7 @@ impl Witnesses {
     pub(crate) async fn add_folders(&self, evidence: &mut Evidence, scope: &SummaryScope) {
         for at in 0..evidence.cells.len() {
             let Some(cell) = self.cell(&evidence.cells[at].name) else { continue };
+
             let readable = evidence.folders.iter().filter(|folder| folder.unreadable.is_empty());
             let mut request = api::ListFoldersRequest {
                 tenant: scope.tenant.clone().unwrap_or_default(),
@@ -103,17 +109,21 @@ impl Witnesses {
                 with_keys: scope.with_keys,
             };
             let mut listed = list_folders(&mut cell.clone(), request.clone()).await;
+
             // Another store may have a newer copy of a folder that no known cell writes.
-            let has_other_store = listed.iter().flat_map(|folders| folders.first()).any(|own| !evidence.has_seen(own));
+            let own = listed.as_ref().ok().and_then(|folders| folders.first());
+            let has_other_store = own.is_some_and(|own| !evidence.has_seen(own));
             if has_other_store && request.skipped_folders.iter().any(|name| evidence.writer(name).is_none()) {
                 request.skipped_folders.retain(|name| evidence.writer(name).is_some());
                 listed = list_folders(&mut cell.clone(), request.clone()).await;
             }
+
             let said = &mut evidence.cells[at];
             if listed.as_ref().is_err_and(|error| error.refusal() == Some(AdminRefusal::UnknownCall)) {
                 said.sees_only_own = true;
                 listed = own_folder(&mut cell.clone(), request.tenant).await;
             }
+
             let folders = match listed {
                 Err(error) if error.refusal() == Some(AdminRefusal::NoBackup) => continue,
                 Err(error) => {
@@ -122,10 +132,13 @@ impl Witnesses {
                 }
                 Ok(folders) => folders,
             };
+
             said.folder = folders.first().map(|own| own.name.clone());
             let own_failure = folders.first().map(|own| own.unreadable.clone()).filter(|why| !why.is_empty());
             said.unread = own_failure.map(|why| cell.cell.call_error(Status::failed_precondition(why)));
-            folders.into_iter().for_each(|folder| evidence.add_copy(folder, Some(&cell.cell.name)));
+            for folder in folders {
+                evidence.add_copy(folder, Some(&cell.cell.name));
+            }
         }
     }
 
@@ -143,10 +156,12 @@ impl Witnesses {
         };
         let watched: Vec<_> =
             folders.iter().filter_map(|name| evidence.folder(name)).filter(|folder| !has_rested(folder)).collect();
+
         let (grown, mut later) = self.watch::<E>(watched.clone(), i64::MIN).await?;
         if let Some(folder) = grown.into_iter().next() {
             return Err(LifeError::StillWritten(folder).into());
         }
+
         for before in watched {
             if later.folder(&before.name).is_none_or(|after| after.until_seconds != before.until_seconds) {
                 later.require_folders(None)?;
@@ -166,11 +181,13 @@ impl Witnesses {
     where
         E: From<CellsError> + From<ArchiveError>,
     {
-        let (mut grown, mut later) = (Vec::new(), Evidence::default());
+        let mut grown = Vec::new();
+        let mut later = Evidence::default();
         for _ in 0..READS_OF_A_WATCH {
             let Some(seconds) = folders.iter().map(|folder| quiet_seconds(folder)).max() else { break };
             tokio::time::sleep(Duration::from_secs(seconds) / READS_OF_A_WATCH).await;
             later = self.ask::<E>(Some("default")).await?;
+
             let has_grown = |before: &mut &FolderSummary| {
                 let reached = later.folder(&before.name).map(|after| after.until_seconds);
                 reached.is_some_and(|seconds| seconds > before.until_seconds && seconds >= until_seconds)
@@ -191,10 +208,11 @@ async fn ask_cell(mut cell: CellClient, name: Option<&str>) -> Result<CellEviden
         request.page_token = char::MAX.to_string();
     }
     tenants.extend(retry!(cell, cell.tenants(request.clone()).await)?);
-
     tenants.retain(|tenant| name.is_none_or(|name| tenant.name == name));
+
     let status = retry!(cell.get_cell(api::GetCellRequest {}))?;
-    let (name, now_seconds) = (cell.cell.name.clone(), status.now_ms / 1_000);
+    let name = cell.cell.name.clone();
+    let now_seconds = status.now_ms / 1_000;
     Ok(CellEvidence { name, tenants, ca_pem: status.ca_pem, now_seconds, ..CellEvidence::default() })
 }
 
@@ -205,7 +223,8 @@ async fn list_folders(
 ) -> Result<Vec<FolderSummary>, CellsError> {
     let read = async {
         let mut parts = cell.client.list_folders(request.clone()).await?.into_inner();
-        let (mut folders, mut encoded) = (Vec::new(), Vec::new());
+        let mut folders = Vec::new();
+        let mut encoded = Vec::new();
         while let Some(message) = parts.message().await? {
             encoded.extend(message.part);
             if message.is_last {
@@ -221,16 +240,7 @@ async fn list_folders(
 /// Returns what a member of version 0.2.0 or 0.1.0 tells: its own folder, without any settings.
 async fn own_folder(cell: &mut CellClient, tenant: String) -> Result<Vec<FolderSummary>, CellsError> {
     let backup = call!(cell.get_backup(api::GetBackupRequest { tenant, without_tenants: false }))?;
-    let stay = |listed: api::get_backup_response::Tenant| {
-        let is_gone = listed.deleted_seconds != 0;
-        Some(Stay {
-            end: if is_gone { StayEnd::Deleted } else { StayEnd::Open }.into(),
-            since_seconds: listed.since_seconds,
-            until_seconds: if is_gone { listed.deleted_seconds } else { backup.until_seconds },
-            revision: listed.revision,
-            ..stay_of(&listed.name, listed.id, listed.lineage?)
-        })
-    };
+    let stay = |listed| stay_of_listed(listed, backup.until_seconds);
     Ok(vec![FolderSummary {
         stays: backup.tenants.into_iter().filter_map(stay).collect(),
         name: backup.cell,
@@ -238,4 +248,16 @@ async fn own_folder(cell: &mut CellClient, tenant: String) -> Result<Vec<FolderS
         until_seconds: backup.until_seconds,
         ..FolderSummary::default()
     }])
+}
+
+/// `backup_seconds` is the end of the backup, until which an open stay lasts.
+fn stay_of_listed(listed: api::get_backup_response::Tenant, backup_seconds: i64) -> Option<Stay> {
+    let is_gone = listed.deleted_seconds != 0;
+    Some(Stay {
+        end: if is_gone { StayEnd::Deleted } else { StayEnd::Open }.into(),
+        since_seconds: listed.since_seconds,
+        until_seconds: if is_gone { listed.deleted_seconds } else { backup_seconds },
+        revision: listed.revision,
+        ..stay_of(&listed.name, listed.id, listed.lineage?)
+    })
 }

@@ -55,6 +55,7 @@ fn only<'a>(evidence: &Evidence, mut lives: Vec<TenantLife<'a>>) -> Result<Tenan
         let newest = lives.iter().flat_map(|life| life.newest().candidates().to_vec());
         return Err(LifeError::SeveralTenants(newest.collect()));
     }
+
     let cells = evidence.cells.iter().map(|cell| match cell.folder {
         Some(_) => format!("cell {:?} has none of that tenant", cell.name),
         None => format!("cell {:?} keeps no backup", cell.name),
@@ -71,11 +72,9 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
     let mut lives = lives_of(evidence, name, wish.uid.as_deref());
     // Nobody means an earlier tenant that never had data, or one that has expired.
     let last = lives.iter().filter_map(last_seconds).max();
-    let can_be_meant = |newest: Newest| {
-        !matches!(newest, Newest::Expired { .. }) && !newest.candidates().iter().all(KnownState::is_blank)
-    };
-    lives.retain(|life| last_seconds(life) == last || can_be_meant(life.newest()));
+    lives.retain(|life| last_seconds(life) == last || can_be_meant(&life.newest()));
     let life = only(evidence, lives)?;
+
     let state = match life.newest() {
         Newest::Certain(state) => state,
         Newest::Expired { last_known, in_folder } => {
@@ -87,30 +86,51 @@ pub fn plan_undelete(evidence: &Evidence, name: &str, wish: &UndeleteWish) -> Re
             chosen.ok_or(LifeError::InDoubt { name: life.name.clone(), uid: life.uid.clone(), states })?
         }
     };
+
     // A folder lacks a tenant that has left within the second in which it came back.
     let later_record = life.held_as(StayEnd::Moved).find(|record| record.descends_from(&state, &life.stays));
-    if let Some(moved) = later_record.or(Some(&state).filter(|state| state.end() == StayEnd::Moved)) {
-        return Err(LifeError::MovedAway(moved.clone().into()));
+    if let Some(record) = later_record {
+        return Err(LifeError::MovedAway(record.clone().into()));
     }
-    if state.end() == StayEnd::Awaited || wish.folder.as_ref().is_some_and(|folder| *folder != state.folder) {
+    if state.has_moved() {
+        return Err(LifeError::MovedAway(state.into()));
+    }
+    let wants_other_folder = wish.folder.as_ref().is_some_and(|folder| *folder != state.folder);
+    if state.end() == StayEnd::Awaited || wants_other_folder {
         return Err(LifeError::LivesOn(state.into()));
     }
-    let others = lives_of(evidence, name, None).into_iter().filter(|other| other.uid != life.uid);
+
+    Ok(Undeletion {
+        name_reused_ms: name_reused_ms(evidence, &life, &state),
+        has_moved_before: has_moved_before(evidence, &life, &state),
+        guards: life.guards(),
+        state,
+    })
+}
+
+fn can_be_meant(newest: &Newest) -> bool {
+    !matches!(newest, Newest::Expired { .. }) && !newest.candidates().iter().all(KnownState::is_blank)
+}
+
+/// See [`Undeletion::name_reused_ms`].
+fn name_reused_ms(evidence: &Evidence, life: &TenantLife<'_>, state: &KnownState) -> Option<i64> {
+    let others = lives_of(evidence, &life.name, None).into_iter().filter(|other| other.uid != life.uid);
     let later =
         others.flat_map(|other| other.stays).filter(|other| other.stay.since_seconds >= state.stay.until_seconds);
+
     // A folder notes a deletion only at the next second.
     let created_ms =
         |other: KnownState| other.profile().map_or(i64::MAX, |profile| profile.created_at_ms.saturating_add(1));
     let own_created_ms = state.profile().map_or(0, |profile| profile.created_at_ms.saturating_add(1));
-    let reused_ms = later.map(created_ms).map(|ms| if ms > own_created_ms { ms } else { i64::MAX }).min();
-    Ok(Undeletion {
-        name_reused_ms: reused_ms.map(|ms| ms.min(state.stay.until_seconds * 1_000)),
-        has_moved_before: life.served_stays().any(|earlier| earlier.end() == StayEnd::Moved)
-            || state.profile().is_some_and(|profile| !profile.former_cas().is_empty())
-            || evidence.folders.iter().any(|folder| folder.once_forwarded.contains(&life.name)),
-        guards: life.guards(),
-        state,
-    })
+    let reused_ms = later.map(created_ms).map(|ms| if ms > own_created_ms { ms } else { i64::MAX }).min()?;
+    Some(reused_ms.min(state.stay.until_seconds * 1_000))
+}
+
+/// See [`Undeletion::has_moved_before`].
+fn has_moved_before(evidence: &Evidence, life: &TenantLife<'_>, state: &KnownState) -> bool {
+    life.served_stays().any(KnownState::has_moved)
+        || state.profile().is_some_and(|profile| !profile.former_cas().is_empty())
+        || evidence.folders.iter().any(|folder| folder.once_forwarded.contains(&life.name))
 }
 
 /// Decides whether the unfinished copy in a cell may be served. Returns its life, or `None` if the
@@ -125,6 +145,7 @@ pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Res
         if let Some(served) = life.served().find(|served| served.stay.timeline == copy.stay.timeline) {
             return Err(LifeError::StillServed(served.clone().into()));
         }
+
         // The lost cell's folder may end with just the state that was copied.
         let is_beyond = |state: &&KnownState| {
             state.end() == StayEnd::Deleted || !life.includes(copy, state) || shuts_out_more(state, settings)
@@ -133,6 +154,7 @@ pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Res
         if let Some(later) = later {
             return Err(LifeError::OlderCopy { copy: copy.clone().into(), later: later.clone().into() });
         }
+
         if let Newest::Expired { last_known, in_folder } = life.newest() {
             return Err(evidence.refusal_of_expired(last_known, in_folder));
         }
@@ -143,10 +165,15 @@ pub fn plan_take_over<'a>(evidence: &'a Evidence, name: &str, cell: &str) -> Res
 
 /// Returns whether a served state is suspended and a copy is not, or has other CAs than the copy.
 fn shuts_out_more(state: &KnownState, copy: &api::Tenant) -> bool {
-    let Some(profile) = state.profile().filter(|_| state.end() == StayEnd::Open) else { return false };
+    if state.end() != StayEnd::Open {
+        return false;
+    }
+    let Some(profile) = state.profile() else { return false };
+
     let copied_cas = certificates_of(&copy.trusted_ca_pem).unwrap_or_default();
-    (profile.phase == TenantPhase::Suspended && copy.state() != api::State::Suspended)
-        || !copied_cas.iter().map(|der| &der[..]).eq(profile.trusted_ca.iter().map(|der| &der[..]))
+    let has_same_cas = copied_cas.iter().map(|der| &der[..]).eq(profile.trusted_ca.iter().map(|der| &der[..]));
+    let is_suspended_alone = profile.phase == TenantPhase::Suspended && copy.state() != api::State::Suspended;
+    is_suspended_alone || !has_same_cas
 }
 
 /// The tenant that is shredded, and the folders that have it.
@@ -164,15 +191,21 @@ pub fn plan_shred(evidence: &Evidence, name: &str, uid: Option<&str>) -> Result<
     let in_use = |life: &TenantLife<'_>| life.served().chain(life.held_as(StayEnd::Awaited)).next().cloned();
     let (used, lives): (Vec<_>, Vec<_>) =
         lives_of(evidence, name, uid).into_iter().partition(|life| in_use(life).is_some());
-    if let Some(state) = used.iter().find_map(in_use).filter(|_| lives.is_empty()) {
+    if lives.is_empty()
+        && let Some(state) = used.iter().find_map(in_use)
+    {
         return Err(LifeError::InUse(state.into()));
     }
+
     let life = only(evidence, lives)?;
     let newest = life.newest();
     let lives_on = |state: &&KnownState| state.end() != StayEnd::Deleted;
-    if let Some(open) = newest.candidates().iter().find(lives_on).filter(|_| uid.is_none()) {
+    if uid.is_none()
+        && let Some(open) = newest.candidates().iter().find(lives_on)
+    {
         return Err(LifeError::NotDeleted(open.clone().into()));
     }
+
     let mut folders: Vec<String> = life.stays.iter().map(|state| state.folder.clone()).collect();
     folders.dedup();
     Ok(Shredding { uid: life.uid, folders })
