@@ -23,18 +23,24 @@ pub enum AddressFailure {
 /// connection is tried. `None`: that works, or a URL is none that a cell takes.
 pub async fn failure_at(url: &str, address: &str, ca_pem: &str) -> Option<AddressFailure> {
     let dialer = |url: &str| Dialer::new(url.strip_prefix("https://")?);
-    let (server, named) = (dialer(url)?, dialer(address)?);
+    let server = dialer(url)?;
+    let named = dialer(address)?;
     let roots = Roots::new(certificates_of(ca_pem).unwrap_or_default()).ok()?;
-    let (has_ca, verdict) = (!roots.is_empty(), Arc::new(OnceLock::new()));
+    let has_ca = !roots.is_empty();
+
     // The handshake goes on whatever the verdict, because a member would take an alert for a client
     // that distrusts it. Nothing is sent over the connection.
-    let (mut config, noted) = (grpc_config(Roots::new([]).ok()?, None), Arc::clone(&verdict));
+    let mut config = grpc_config(Roots::new([]).ok()?, None);
+    let verdict = Arc::new(OnceLock::new());
+    let noted = Arc::clone(&verdict);
     config.dangerous().set_certificate_verifier(verifier_of_servers(move |leaf, between, name, now| {
         noted.get_or_init(|| roots.verify_server(leaf, between, name, now));
         Ok(())
     }));
+
     let handshake = async { named.tls_over(server.plain().await?, Arc::new(config)).await };
     let ended = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into()));
+
     match verdict.get() {
         None => ended.err().map(|error| AddressFailure::NoMember(error.to_string())),
         Some(Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }))) => {

@@ -82,6 +82,7 @@ impl From<Unanswered> for CellsError {
         if failures.values().any(MemberFailure::is_answer) {
             failures.retain(|_, failure| failure.is_answer());
         }
+
         let error = match failures.pop_last().map(|(_, failure)| failure) {
             Some(MemberFailure::Call(_, status)) => return CellsError::Call { cell, status },
             Some(MemberFailure::Connect(error)) => error,
@@ -190,8 +191,8 @@ impl Cell {
             let reached = self.confirmed_by_status(client).await?;
             let status = &reached.status;
             if !status.problem.is_empty() && self.endpoints.len() > 1 {
-                sleep_until(others_until + if status.members.is_empty() { STATUS_WITHIN } else { Duration::ZERO })
-                    .await;
+                let extra_wait = if status.members.is_empty() { STATUS_WITHIN } else { Duration::ZERO };
+                sleep_until(others_until + extra_wait).await;
             }
             Ok(reached)
         };
@@ -232,10 +233,14 @@ impl Cell {
             };
             (at, timeout(within, asked).await.unwrap_or_else(|_| Err(MemberFailure::Late(endpoint.clone()))))
         };
-        let (mut waiting, mut asked, mut failures) = (order.into_iter(), FuturesUnordered::new(), BTreeMap::new());
+
+        let mut waiting = order.into_iter();
+        let mut asked = FuturesUnordered::new();
+        let mut failures = BTreeMap::new();
         loop {
             asked.extend(waiting.next().map(attempt));
-            match timeout(if waiting.len() == 0 { within } else { head_start }, asked.next()).await {
+            let patience = if waiting.len() == 0 { within } else { head_start };
+            match timeout(patience, asked.next()).await {
                 Ok(Some((at, Ok(answer)))) => return Ok((&self.endpoints[at], answer)),
                 Ok(Some((at, Err(failure)))) => drop(failures.insert(at, failure)),
                 Ok(None) => {
@@ -291,22 +296,32 @@ impl Reached {
     /// Returns whether two connections lead to one cell. Cells that were made with the same flags
     /// have the same id, so the millisecond in which they were made is compared too.
     pub async fn is_same_cell(&self, other: &Reached) -> bool {
-        let made_at_ms = |mut cell: Reached| async move { Some(cell.tenant("default").await.ok()??.created_at_ms) };
-        let urls = |cell: &Reached| cell.status.members.iter().map(|of| of.client_urls.clone()).collect::<Vec<_>>();
-        self.status.cluster_id == other.status.cluster_id
-            && urls(self) == urls(other)
-            && made_at_ms(self.clone())
-                .await
-                .zip(made_at_ms(other.clone()).await)
-                .is_some_and(|(one, other)| one == other)
+        if self.status.cluster_id != other.status.cluster_id || self.client_urls() != other.client_urls() {
+            return false;
+        }
+
+        let own_ms = self.clone().made_at_ms().await;
+        let other_ms = other.clone().made_at_ms().await;
+        own_ms.is_some() && own_ms == other_ms
+    }
+
+    fn client_urls(&self) -> Vec<Vec<String>> {
+        self.status.members.iter().map(|member| member.client_urls.clone()).collect()
+    }
+
+    async fn made_at_ms(mut self) -> Option<i64> {
+        Some(self.tenant("default").await.ok()??.created_at_ms)
     }
 
     /// Returns whether a further tenant would shut clients out, by making the cell a shared one.
     pub async fn would_shut_out(&mut self) -> bool {
         let mut urls = self.status.members.iter().flat_map(|member| &member.client_urls);
+        let has_tls = urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"));
+        if !has_tls || self.status.tenants != 1 {
+            return false;
+        }
+
         // A cell that does not know the call is shared anyway.
-        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
-            && self.status.tenants == 1
-            && call!(self.get_access(api::GetAccessRequest {})).is_ok_and(|access| !access.is_shared)
+        call!(self.get_access(api::GetAccessRequest {})).is_ok_and(|access| !access.is_shared)
     }
 }

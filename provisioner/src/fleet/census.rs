@@ -58,6 +58,7 @@ impl SeenClient {
             let members = Vec::from_iter(self.refused_by.clone()).join(", ");
             reason += &format!(" (only at {members}: compare the files, flags and clocks of the members)");
         }
+
         match self.seen.risk() {
             Risk::None => String::new(),
             Risk::LacksNextCa => "has credentials from before the cell's next CA".to_string(),
@@ -71,21 +72,29 @@ impl SeenClient {
 
     fn add(&mut self, member: &api::GetMemberResponse, said: api::KnownClient) {
         self.reached.insert(member.id, said.connections);
-        self.refused_by.extend((said.risk() >= Risk::CannotReconnect).then(|| member.name.clone()));
-        self.connected_at.extend((said.connections > 0).then(|| member.name.clone()));
+        if said.risk() >= Risk::CannotReconnect {
+            self.refused_by.insert(member.name.clone());
+        }
+        if said.connections > 0 {
+            self.connected_at.insert(member.name.clone());
+        }
+
         let rank = |of: &api::KnownClient| (of.risk, of.connections > 0, !of.called.is_empty(), of.admitted_at_ms);
         let mut other = said;
         if rank(&other) >= rank(&self.seen) {
             std::mem::swap(&mut other, &mut self.seen);
         }
+
         let seen = &mut self.seen;
         seen.connections += other.connections;
         seen.refusals += other.refusals;
         seen.admitted_at_ms = seen.admitted_at_ms.max(other.admitted_at_ms);
         let since = [seen.connected_since_ms, other.connected_since_ms].into_iter();
         seen.connected_since_ms = since.filter(|since_ms| *since_ms != 0).min().unwrap_or(0);
+
         if other.refused_at_ms > seen.refused_at_ms {
-            (seen.refused_at_ms, seen.refusal_cause) = (other.refused_at_ms, other.refusal_cause);
+            seen.refused_at_ms = other.refused_at_ms;
+            seen.refusal_cause = other.refusal_cause;
         }
         if seen.chain.is_empty() {
             seen.chain = other.chain;
@@ -126,13 +135,16 @@ impl Census {
             empty_if_unknown(call!(member.list_clients(api::ListClientsRequest { tenant: tenant.to_string() })))
         };
         let answers = try_join_all(members.reached.clone().into_iter().map(ask)).await?;
-        let (mut census, mut clients) = (Census::default(), BTreeMap::<_, SeenClient>::new());
+
+        let mut census = Census::default();
+        let mut clients = BTreeMap::<_, SeenClient>::new();
         for (member, answer) in members.described.iter().zip(answers) {
             census.addresses_since_ms.extend(answer.addresses_since_ms);
             census.distrusting_hosts.extend(answer.distrusting_hosts);
             for (cause, count) in answer.refusals {
                 *census.refusals.entry(cause).or_default() += count;
             }
+
             for mut of in answer.tenants {
                 for said in std::mem::take(&mut of.clients) {
                     let who = [&of.tenant, &said.user, &said.host, &said.serial].map(String::clone);
@@ -146,14 +158,13 @@ impl Census {
                 census.tenants.insert(of.tenant.clone(), of);
             }
         }
+
         let started = members.reached[0].status.members.iter().filter(|member| !member.name.is_empty()).count();
         let told = members.described.iter().filter(|member| member.id != 0).count();
         let older_members = started.saturating_sub(told + members.unanswered.len());
+
         let mut clients = Vec::from_iter(clients.into_values());
-        let is_same = |one: &SeenClient, other: &SeenClient| {
-            one.tenant == other.tenant && one.seen.user == other.seen.user && one.seen.host == other.seen.host
-        };
-        clients.chunk_by_mut(is_same).for_each(clear_if_back);
+        clients.chunk_by_mut(have_same_user_and_host).for_each(clear_if_back);
         Ok(Census { clients, older_members, ..census })
     }
 
@@ -167,6 +178,10 @@ impl Census {
         let rest = &self.clients[self.clients.partition_point(|client| client.tenant.as_str() < tenant)..];
         &rest[..rest.partition_point(|client| client.tenant == tenant)]
     }
+}
+
+fn have_same_user_and_host(one: &SeenClient, other: &SeenClient) -> bool {
+    one.tenant == other.tenant && one.seen.user == other.seen.user && one.seen.host == other.seen.host
 }
 
 /// Ends the refusals of one user at one host, if it has connected since with another certificate.

@@ -38,7 +38,10 @@ pub fn is_label_of_stop(name: &str) -> bool {
 /// Internal. Returns why the cell has stopped a tenant, if it has.
 #[doc(hidden)]
 pub fn stopped_because(tenant: &api::Tenant) -> Option<&str> {
-    tenant.labels.get(STOPPED_LABEL).filter(|_| tenant.state() == api::State::Suspended).map(String::as_str)
+    if tenant.state() != api::State::Suspended {
+        return None;
+    }
+    tenant.labels.get(STOPPED_LABEL).map(String::as_str)
 }
 
 /// Returns whether a tenant is suspended, and not by the operator.
@@ -75,6 +78,7 @@ pub struct StoredPlane {
 /// The cell's.
 pub async fn stored_planes(cell: &mut Reached, name: &str) -> Result<Vec<StoredPlane>, Status> {
     let usage = cell.client.get_usage(api::GetUsageRequest { name: name.to_string() }).await?.into_inner();
+
     // The end of a history has the users. No change comes before it, but for the newest ones.
     let after = api::Position { revision: usage.usage.map_or(0, |usage| usage.revision), sub: u32::MAX };
     let request = api::ReadHistoryRequest { name: name.to_string(), after: Some(after) };
@@ -90,19 +94,19 @@ pub async fn stored_planes(cell: &mut Reached, name: &str) -> Result<Vec<StoredP
 
 /// A prefix is a control plane's if it has namespaces, which every kube-apiserver creates.
 fn planes_in(folders: &[api::get_usage_response::Prefix], auth: &Auth) -> Vec<StoredPlane> {
-    let describe = |prefix: &str| {
-        let start = format!("/{prefix}/");
-        let holders = auth.users.iter().filter(|(_, user)| user.roles.contains(prefix));
-        StoredPlane {
-            prefix: prefix.to_string(),
-            keys: folders.iter().filter(|folder| folder.prefix.starts_with(&start)).map(|folder| folder.keys).sum(),
-            users: auth.roles.contains_key(prefix).then(|| holders.map(|(name, _)| name.clone()).collect()),
-        }
-    };
     let prefixes = folders.iter().filter_map(|folder| folder.prefix.strip_prefix('/')?.strip_suffix("/namespaces/"));
-    let mut planes: Vec<StoredPlane> = prefixes.map(describe).collect();
+    let mut planes: Vec<StoredPlane> = prefixes.map(|prefix| plane_at(prefix, folders, auth)).collect();
     planes.sort_by_key(|plane| std::cmp::Reverse(plane.keys));
     planes
+}
+
+fn plane_at(prefix: &str, folders: &[api::get_usage_response::Prefix], auth: &Auth) -> StoredPlane {
+    let start = format!("/{prefix}/");
+    let keys = folders.iter().filter(|folder| folder.prefix.starts_with(&start)).map(|folder| folder.keys).sum();
+
+    let holders = auth.users.iter().filter(|(_, user)| user.roles.contains(prefix)).map(|(name, _)| name.clone());
+    let users = if auth.roles.contains_key(prefix) { Some(holders.collect()) } else { None };
+    StoredPlane { prefix: prefix.to_string(), keys, users }
 }
 
 #[cfg(test)]

@@ -45,8 +45,9 @@ impl CellIdentity {
             Ok(Some(creation)) => creation,
             Ok(None) | Err(_) => creation_of_default(client).await?,
         };
+
         let cluster_id = format!("{:x}", status.cluster_id);
-        let timeline = CellFeatures::of(status).is_current.then(|| status.timeline.clone());
+        let timeline = if CellFeatures::of(status).is_current { Some(status.timeline.clone()) } else { None };
         Ok(CellIdentity { timeline, cluster_id, created_at_ms, default_id })
     }
 

@@ -48,11 +48,11 @@ impl Reached {
     ) -> Result<BTreeMap<String, Vec<Certificate>>, CellsError> {
         let mut all = BTreeMap::new();
         for tenant in tenants {
-            let certificates =
-                match call!(self.list_credentials(api::ListCredentialsRequest { tenant: tenant.clone() })) {
-                    Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => Vec::new(),
-                    listed => empty_if_unknown(listed)?.certificates,
-                };
+            let request = api::ListCredentialsRequest { tenant: tenant.clone() };
+            let certificates = match call!(self.list_credentials(request)) {
+                Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => Vec::new(),
+                listed => empty_if_unknown(listed)?.certificates,
+            };
             all.insert(tenant, certificates);
         }
         Ok(all)

@@ -61,6 +61,7 @@ pub async fn shut_out_by(members: &Members, change: AccessChange<'_>) -> Result<
             clients.extend(Census::of(members, &tenant).await?.clients);
         }
     }
+
     clients.retain(|client| client.is_connected() && change.shuts_out(client));
     Ok((clients, older_members + members.unanswered.len()))
 }
@@ -73,10 +74,12 @@ pub async fn left_behind(
     successor: &str,
 ) -> Result<Vec<SeenClient>, CellsError> {
     let Some(SeenClient { tenant, seen: revoked, .. }) = connected.first() else { return Ok(Vec::new()) };
+
     let mut missing = Vec::new();
     for _ in 0..RETURN_LOOKS {
         tokio::time::sleep(RETURN_PAUSE).await;
         let now = Census::of(members, tenant).await?.clients;
+
         let refused = now.iter().filter(|of| of.seen.serial == revoked.serial && of.seen.refusal_cause == "revoked");
         let refused = Vec::from_iter(refused.cloned());
         missing = connected.iter().filter(|before| !is_back(before, &now, successor)).cloned().collect();

@@ -87,11 +87,13 @@ impl Members {
                 Err(error) => members.unanswered.push(error),
             }
         }
+
         if members.reached.is_empty() {
             // A member that answers with an error knows more than a refused connection says.
             members.unanswered.sort_by_key(|error| error.status().is_some());
             return Err(members.unanswered.pop().unwrap_or_else(|| CellsError::NoCell(cell.name.clone())));
         }
+
         members.add_relayed(tls, retry.answer_timeout.min(RELAYED_WITHIN)).await;
         Ok(members)
     }
@@ -114,8 +116,12 @@ impl Members {
         let Reached { cell, mut status, .. } = self.reached[at].clone();
         // A member has no name before its first start.
         status.members.retain(|member| !member.name.is_empty() && !self.has(member.id));
+
         let each = status.members.iter().map(|of| reach_one(&cell, through(&cell.endpoints[0], of.id), tls, within));
-        let (answers, mut silent, mut has_older) = (join_all(each).await, Vec::new(), false);
+        let answers = join_all(each).await;
+
+        let mut silent = Vec::new();
+        let mut has_older = false;
         for (member, answer) in status.members.iter().zip(answers) {
             match answer {
                 Ok(member) => self.add(member),
@@ -127,6 +133,7 @@ impl Members {
                 }
             }
         }
+
         if !has_older || self.unanswered.is_empty() {
             self.unanswered = silent;
         }
@@ -162,20 +169,33 @@ impl Members {
     /// members' URLs has others now. An endpoint that answers always stays.
     #[doc(hidden)]
     pub async fn present_endpoints(cell: &Cell) -> Option<Vec<String>> {
-        cell.endpoints.iter().all(|endpoint| endpoint.starts_with("https://")).then_some(())?;
-        let members = Members::of(cell).await.ok().filter(|members| members.unanswered.is_empty())?;
+        if !cell.endpoints.iter().all(|endpoint| endpoint.starts_with("https://")) {
+            return None;
+        }
+
+        let members = Members::of(cell).await.ok()?;
+        if !members.unanswered.is_empty() {
+            return None;
+        }
+
         let mut admin_urls = members.described.iter().flat_map(|member| &member.admin_urls);
-        (cell.endpoints.len() > 1 || admin_urls.any(|url| cell.endpoints.contains(url))).then_some(())?;
+        let is_known_by_members = cell.endpoints.len() > 1 || admin_urls.any(|url| cell.endpoints.contains(url));
+        if !is_known_by_members {
+            return None;
+        }
+
         let mut present = members.answering.clone();
         for (member, described) in members.reached.iter().zip(&members.described) {
             if is_relayed(member.cell.endpoints.first()?) {
                 let endpoint = described.admin_urls.first()?;
                 let (_, there) = reach_one(cell, endpoint.clone(), None, RELAYED_WITHIN).await.ok()?;
-                (there.id == described.id).then_some(())?;
+                if there.id != described.id {
+                    return None;
+                }
                 present.push(endpoint.clone());
             }
         }
-        (present != cell.endpoints).then_some(present)
+        if present == cell.endpoints { None } else { Some(present) }
     }
 
     /// Returns each member that answers, or else the client's own connection.
@@ -224,6 +244,7 @@ impl Members {
         let answers = join_all(self.reached.clone().into_iter().map(ask)).await.into_iter();
         let best = answers.max_by_key(|answer| answer.as_ref().ok().map(|of| (of.is_writing, of.until_seconds)));
         let mut state = best.expect("a member has answered")?;
+
         state.problem = match (state.problem.as_str(), state.behind_seconds) {
             (_, _) if !state.is_writing => {
                 "none of the members that answer writes it: ask the leader, and see that it has --backup".to_string()

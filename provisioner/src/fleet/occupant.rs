@@ -21,8 +21,8 @@ pub fn only_a_record(cell: &Cell, record: &api::Tenant) -> CellsError {
 
 /// Refuses a protected tenant as its cell would, before anything is asked or planned.
 pub fn check_unprotected(cell: &Cell, tenant: &api::Tenant) -> Result<(), CellsError> {
-    match tenant.labels.contains_key(PROTECTED_LABEL) && Residence::of(tenant).is_served() {
-        true => Err(cell.call_error(tonic::Status::failed_precondition(tenure_admin_api::protected(&tenant.name)))),
-        false => Ok(()),
+    if tenant.labels.contains_key(PROTECTED_LABEL) && Residence::of(tenant).is_served() {
+        return Err(cell.call_error(tonic::Status::failed_precondition(tenure_admin_api::protected(&tenant.name))));
     }
+    Ok(())
 }

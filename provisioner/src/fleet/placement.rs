@@ -73,9 +73,10 @@ pub fn hosted(cell: &api::GetCellResponse) -> u64 {
 /// [`CellsError::Call`].
 pub async fn change(cell: &mut CellClient, wanted: PlacementChange) -> Result<CellPlacement, CellsError> {
     let mut request = api::UpdateTenantRequest { name: "default".to_string(), ..Default::default() };
-    let capacity = |most: u64| (most > 0).then(|| most.to_string());
+    let mark = |is_set: bool| if is_set { Some("true".to_string()) } else { None };
+    let capacity = |most: u64| if most > 0 { Some(most.to_string()) } else { None };
     for (label, value) in [
-        (UNSCHEDULABLE_LABEL, wanted.is_cordoned.map(|is| is.then(|| "true".to_string()))),
+        (UNSCHEDULABLE_LABEL, wanted.is_cordoned.map(mark)),
         (TENANTS_LABEL, wanted.tenants.map(capacity)),
         (STORED_BYTES_LABEL, wanted.stored_bytes.map(capacity)),
     ] {
@@ -85,6 +86,7 @@ pub async fn change(cell: &mut CellClient, wanted: PlacementChange) -> Result<Ce
             None => {}
         }
     }
+
     // A read-only administrator may look.
     if request.labels.is_empty() && request.remove_labels.is_empty() {
         return Ok(CellPlacement::of(retry!(cell, cell.tenant("default").await)?));
@@ -219,8 +221,11 @@ pub fn is_remnant_of(remnant: &api::Tenant, tenant: &api::Tenant) -> bool {
 pub async fn find(reached: Vec<Reached>, tenant: &str) -> Result<(Reached, api::Tenant), CellsError> {
     let mut found = Vec::new();
     for mut cell in reached {
-        found.extend(cell.tenant(tenant).await?.map(|tenant| (cell, tenant)));
+        if let Some(held) = cell.tenant(tenant).await? {
+            found.push((cell, held));
+        }
     }
+
     // A tenant that has moved is also known where it was.
     if found.iter().any(|(_, tenant)| Residence::of(tenant).is_served()) {
         found.retain(|(_, tenant)| Residence::of(tenant).is_served());

@@ -30,7 +30,8 @@ pub fn is_mostly_history(tenant: &api::Tenant) -> bool {
 /// # Errors
 /// [`CellsError::Call`].
 pub async fn filler(cell: &mut Reached, tenant: &api::Tenant) -> Result<String, CellsError> {
-    let (name, usage) = (&tenant.name, tenant.usage.clone().unwrap_or_default());
+    let name = &tenant.name;
+    let usage = tenant.usage.clone().unwrap_or_default();
     let history_bytes = usage.stored_bytes.saturating_sub(usage.live_bytes);
     if is_mostly_history(tenant) {
         return Ok(format!(
@@ -38,6 +39,7 @@ pub async fn filler(cell: &mut Reached, tenant: &api::Tenant) -> Result<String, 
             bytes(history_bytes)
         ));
     }
+
     let prefixes = call!(cell.get_usage(api::GetUsageRequest { name: name.clone() }))?.prefixes;
     Ok(match prefixes.into_iter().max_by_key(|prefix| prefix.bytes) {
         Some(most) => format!(

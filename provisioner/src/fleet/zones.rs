@@ -36,7 +36,9 @@ impl ZoneSpread {
         let voters = status.members.iter().filter(|member| !member.is_learner);
         let mut voters = Vec::from_iter(voters.map(|voter| (voter.name.clone(), zones.of(voter.id).map(Into::into))));
         voters.sort();
-        voters.iter().any(|(_, zone)| zone.is_some()).then_some(ZoneSpread(voters))
+
+        let has_zone = voters.iter().any(|(_, zone)| zone.is_some());
+        if has_zone { Some(ZoneSpread(voters)) } else { None }
     }
 
     pub fn verdict(&self) -> ZoneVerdict {
