@@ -53,6 +53,7 @@ impl<'a> Cascade<'a> {
         let exceptions = selection.excepted_terms();
         let mut cascade =
             Cascade { selected: [].into(), presumed: [].into(), doubted: Vec::new(), left_out: [].into(), exceptions };
+
         let followers_then = followers(&survey.then);
         let is_taken = |old: &StoredObject| survey.is_taken(old.key());
         // An owner that is deleted with `--cascade=orphan` takes only its reference along.
@@ -65,12 +66,15 @@ impl<'a> Cascade<'a> {
 
         let mut newer = chosen(selection, &survey.now, &followers(&survey.now));
         // Labels that an object has got since do not select what it was.
-        newer.retain(|new| !survey.then.contains_key(new.key()) || selection.labels.is_none());
+        if selection.labels.is_some() {
+            newer.retain(|new| !survey.then.contains_key(new.key()));
+        }
         let is_newer = |new: &StoredObject| options.deletes && !survey.then.contains_key(new.key());
         let goes_along = |leader: &StoredObject, new: &StoredObject| {
             is_newer(leader) && is_newer(new) && !new.name.is("persistentvolumes")
         };
         cascade.spread(newer, &followers(&survey.now), &goes_along);
+
         let caught = survey.now.values().filter(|new| !survey.then.contains_key(new.key()) && survey.is_caught(new));
         let is_inside = |new: &&StoredObject| container_keys(&new.name).any(|key| cascade.selected.contains(&key[..]));
         let caught: Vec<_> = caught.filter(is_inside).map(StoredObject::key).collect();
@@ -82,16 +86,21 @@ impl<'a> Cascade<'a> {
 
         cascade.doubted = cascade.unreadable_candidates(survey, selection, options);
 
-        let burst: BTreeSet<_> = cascade.deletions(survey).map(span).collect();
+        cascade.left_out = cascade.unselected_of_burst(survey);
+        cascade
+    }
+
+    /// Returns what was deleted in one burst with a selected object, and is not back.
+    fn unselected_of_burst(&self, survey: &'a UndoSurvey) -> BTreeMap<&'a [u8], &'a ObjectName> {
+        let burst: BTreeSet<_> = self.deletions(survey).map(span).collect();
         let is_left_out = |(key, deletion): &(&Vec<u8>, &Deletion)| {
-            !cascade.selected.contains(&key[..])
+            !self.selected.contains(&key[..])
                 && !is_any(&deletion.name, &SHORT_LIVED)
                 && survey.now.get(*key).is_none_or(StoredObject::is_terminating)
                 && burst.iter().any(|selected| is_one_burst(*selected, span(deletion)))
         };
         let left_out = survey.history.deletions.iter().filter(is_left_out);
-        cascade.left_out = left_out.map(|(key, deletion)| (&key[..], &deletion.name)).collect();
-        cascade
+        left_out.map(|(key, deletion)| (&key[..], &deletion.name)).collect()
     }
 
     pub(super) fn is_excepted(&self, object: &StoredObject) -> bool {
@@ -106,9 +115,12 @@ impl<'a> Cascade<'a> {
         is_affected: &dyn Fn(&StoredObject, &StoredObject) -> bool,
     ) {
         while let Some(leader) = pending.pop() {
-            if self.selected.insert(leader.key()) && !self.is_excepted(leader) {
-                let all = followers.get(leader.key()).into_iter().flatten();
-                pending.extend(all.filter(|follower| is_affected(leader, follower)));
+            let is_new = self.selected.insert(leader.key());
+            if is_new
+                && !self.is_excepted(leader)
+                && let Some(all) = followers.get(leader.key())
+            {
+                pending.extend(all.iter().filter(|follower| is_affected(leader, follower)));
             }
         }
     }
@@ -129,6 +141,7 @@ impl<'a> Cascade<'a> {
         let selected = self.selected.iter().filter_map(|key| survey.then.get(*key));
         let homes: BTreeSet<_> =
             selected.filter(|old| selection.has_release_of(&old.name)).map(|record| &record.name.namespace).collect();
+
         let is_candidate = |old: &&StoredObject| {
             let may_have_labels = selection.labels.is_some() && selection.has(old.key(), &old.name);
             match survey.now.get(old.key()) {
@@ -153,18 +166,17 @@ impl<'a> Cascade<'a> {
     /// selected if it went in one burst with something of its namespace that may lead to it.
     fn unreadable_followers(&self, survey: &'a UndoSurvey, selection: &ObjectSelection) -> Vec<&'a StoredObject> {
         let mut by_namespace = HashMap::<&str, Vec<&Deletion>>::new();
-        self.deletions(survey).for_each(|leader| by_namespace.entry(&leader.name.namespace).or_default().push(leader));
+        for leader in self.deletions(survey) {
+            by_namespace.entry(&leader.name.namespace).or_default().push(leader);
+        }
+
         let may_follow = |old: &&StoredObject| {
             let Some(own) = survey.history.deletions.get(old.key()) else { return false };
             let has_labels = selection.labels.is_some() && selection.has(old.key(), &old.name);
             let may_lead = |leader: &&Deletion| {
-                let is_workload =
-                    is_any(&leader.name, &["deployments", "statefulsets", "daemonsets", "jobs", "cronjobs"]);
-                let may_be_token = leader.name.is("serviceaccounts") && old.name.is("secrets");
-                let may_own = is_workload || may_be_token || is_custom(&leader.name);
                 let is_earlier = own.revision.is_none() || leader.revision < own.revision;
-                is_one_burst(span(own), span(leader))
-                    && (has_labels || !selection.releases.is_empty() || (may_own && is_earlier))
+                let may_be_owner = is_earlier && may_own(&leader.name, &old.name);
+                is_one_burst(span(own), span(leader)) && (has_labels || !selection.releases.is_empty() || may_be_owner)
             };
             let leaders = [&old.name.namespace[..], ""].into_iter().filter_map(|namespace| by_namespace.get(namespace));
             leaders.flatten().any(may_lead)
@@ -176,34 +188,49 @@ impl<'a> Cascade<'a> {
     }
 }
 
+/// Returns whether an object of this resource may own one that cannot be read.
+fn may_own(leader: &ObjectName, follower: &ObjectName) -> bool {
+    let is_workload = is_any(leader, &["deployments", "statefulsets", "daemonsets", "jobs", "cronjobs"]);
+    let may_be_token = leader.is("serviceaccounts") && follower.is("secrets");
+    is_workload || may_be_token || is_custom(leader)
+}
+
 /// Returns the objects that the flags select: also what a release has installed, and what other API
 /// servers keep of a namespace.
 fn chosen<'a>(selection: &ObjectSelection, all: &'a StoredObjects, followers: &Followers<'a>) -> Vec<&'a StoredObject> {
     let mut chosen: Vec<_> = all.values().filter(|object| is_chosen(selection, object)).collect();
     let records = chosen.iter().filter(|object| selection.has_release_of(&object.name));
     let mut more: Vec<_> = records.filter_map(|record| followers.get(record.key())).flatten().copied().collect();
+
     if selection.has_all_resources() && selection.labels.is_none() {
         let is_inside = |namespace| selection.namespaces.iter().any(|wanted| wanted == namespace);
         more.extend(all.values().filter(|object| foreign_namespace(object).is_some_and(is_inside)));
     }
+
     chosen.append(&mut more);
     chosen
 }
 
 /// Returns the namespace of an object whose key has no known form, if its value bears that out.
 fn foreign_namespace(object: &StoredObject) -> Option<&str> {
-    let folder = object.name.name.rsplit('/').nth(1).filter(|_| object.name.prefix.is_none())?;
-    (object.traits().namespace == folder || matches!(object.undecoded(), Some(Undecoded::Encrypted(_))))
-        .then_some(folder)
+    if object.name.prefix.is_some() {
+        return None;
+    }
+
+    let folder = object.name.name.rsplit('/').nth(1)?;
+    let is_encrypted = matches!(object.undecoded(), Some(Undecoded::Encrypted(_)));
+    if object.traits().namespace == folder || is_encrypted { Some(folder) } else { None }
 }
 
 fn followers(all: &StoredObjects) -> Followers<'_> {
     let readable = all.values().filter(|object| object.is_readable());
     let by_uid: HashMap<_, _> = readable.map(|object| (&object.facts().uid, object.key())).collect();
+
     let records = all.values().filter(|object| is_newest_record(object, all));
     let records: HashMap<_, _> = records
         .filter_map(|record| Some(((&record.name.namespace[..], record.name.recorded_release()?.0), record.key())))
         .collect();
+
     let namespaces = all.values().filter(|object| object.name.is("namespaces"));
     let namespaces: HashMap<_, _> = namespaces.map(|namespace| (&namespace.name.name[..], namespace.key())).collect();
 
@@ -214,11 +241,14 @@ fn followers(all: &StoredObjects) -> Followers<'_> {
         let record =
             object.traits().release.as_ref().and_then(|(namespace, name)| records.get(&(&namespace[..], &name[..])));
         let namespace = foreign_namespace(object).and_then(|namespace| namespaces.get(namespace));
+
         let leaders = owners.chain(record).chain(namespace).map(|key| key.to_vec());
         for leader in leaders.chain(container_keys(&object.name)).chain(object.service_key()).chain(object.node_key()) {
             followers.entry(leader).or_default().push(object);
         }
-        followers.entry(object.key().to_vec()).or_default().extend(object.volume_key().and_then(|key| all.get(&key)));
+
+        let volume = object.volume_key().and_then(|key| all.get(&key));
+        followers.entry(object.key().to_vec()).or_default().extend(volume);
     }
     followers
 }

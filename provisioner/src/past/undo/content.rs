@@ -19,7 +19,8 @@ pub(super) fn owner_references(object: &Value) -> Vec<Value> {
 }
 
 pub(super) fn set_owner_references(object: &mut Value, references: Vec<Value>) {
-    set_field(object, OWNERS, (!references.is_empty()).then(|| references.into()));
+    let value = if references.is_empty() { None } else { Some(references.into()) };
+    set_field(object, OWNERS, value);
 }
 
 /// Adds those of these references whose owners the object does not name yet. Only one owner can be
@@ -43,33 +44,41 @@ pub(super) fn of_caught(new: &StoredObject) -> Decision {
     if let Some(Value::Array(finalizers)) = json.pointer_mut("/metadata/finalizers") {
         finalizers.retain(|finalizer| finalizer != "foregroundDeletion" && finalizer != "orphan");
     }
-    match new.with_json(&json).filter(|_| !new.name.is("pods")) {
-        Some(saved) => Cancel.because(CANCELLED).writing(saved),
-        None => Blocked.because("it is newer, and may go with its namespace or CRD: to save it, take a later moment"),
+
+    match new.with_json(&json) {
+        Some(saved) if !new.name.is("pods") => Cancel.because(CANCELLED).writing(saved),
+        Some(_) | None => {
+            Blocked.because("it is newer, and may go with its namespace or CRD: to save it, take a later moment")
+        }
     }
 }
 
 impl Planner<'_> {
     /// Decides for an object whose value differs from that of the moment.
     pub(super) fn of_changed(&self, old: &StoredObject, new: &StoredObject) -> Option<Decision> {
-        let (name, is_anew) = (&old.name, !old.is_same_object(new));
+        let name = &old.name;
         if name.prefix.is_none() {
-            return Some(
-                self.replace_whole(old, if self.options.overwrites { None } else { Some(Keep.because(CHANGED)) }),
-            );
-        } else if new.is_terminating() && is_anew {
+            let refusal = if self.options.overwrites { None } else { Some(Keep.because(CHANGED)) };
+            return Some(self.replace_whole(old, refusal));
+        }
+
+        let is_anew = !old.is_same_object(new);
+        if new.is_terminating() && is_anew {
             let advice = "a newer one of its name is being deleted: to save that one, take a later moment; otherwise \
                           repeat this when it is gone";
             return Some(Blocked.because(advice));
-        } else if new.is_terminating() && name.is("pods") {
-            return Some(
-                Blocked.because("its containers are being stopped, which is final: repeat this when it is gone"),
-            );
-        } else if !is_anew && self.is_uninstalled_since(old, new) {
+        }
+        if new.is_terminating() && name.is("pods") {
+            let advice = "its containers are being stopped, which is final: repeat this when it is gone";
+            return Some(Blocked.because(advice));
+        }
+        if !is_anew && self.is_uninstalled_since(old, new) {
             return Some(Overwrite.because("Helm has marked its release as uninstalled").writing(old.clone()));
-        } else if !self.is_named(old) && is_anew && !old.traits().hook_events.is_empty() {
+        }
+        if !self.is_named(old) && is_anew && !old.traits().hook_events.is_empty() {
             return Some(Skip.because("it is a hook that Helm has run again"));
         }
+
         let unmarked = self.survey.last_version(old);
         let (Some(former), Some(present)) = (old.whole_json(), new.whole_json()) else {
             return Some(self.of_opaque(old, new));
@@ -92,27 +101,28 @@ impl Planner<'_> {
             && new.version.revision == new.version.create_revision
             && self.survey.is_in_emptied(name);
         let may_overwrite = self.options.overwrites || is_placeholder;
+
         if is_other || (is_rebound && differs && self.options.overwrites) {
             return Some(Blocked.because(IRREPLACEABLE));
-        } else if is_anew && differs && !may_overwrite {
+        }
+        if is_anew && differs && !may_overwrite {
             return Some(Blocked.because(MADE_ANEW));
         }
+
         let overwrites = differs && may_overwrite;
         let verdict = match (new.is_terminating(), overwrites) {
             (true, _) => Cancel.because(CANCELLED),
             (false, true) if is_anew => Overwrite.because("it was made anew, and keeps its new UID"),
-            (false, true) => Overwrite.because(if merged["spec"] == former["spec"] {
-                ""
-            } else {
-                "it keeps what may only grow or be set once"
-            }),
+            (false, true) if merged["spec"] == former["spec"] => Overwrite.because(""),
+            (false, true) => Overwrite.because("it keeps what may only grow or be set once"),
             (false, false) if relinked != present => Overwrite.because("it only gets its owner back"),
             (false, false) if differs => return Some(Keep.because(CHANGED)),
-            (false, false) => {
-                let has_grown = merged["spec"] != former["spec"] && self.options.overwrites;
-                return has_grown.then(|| Keep.because("only what may only grow or be set once has changed"));
+            (false, false) if self.options.overwrites && merged["spec"] != former["spec"] => {
+                return Some(Keep.because("only what may only grow or be set once has changed"));
             }
+            (false, false) => return None,
         };
+
         let written = if overwrites { old.with_json(&merged) } else { new.with_json(&relinked) };
         Some(written.map_or_else(|| self.of_opaque(old, new), |written| verdict.writing(written)))
     }
@@ -120,16 +130,25 @@ impl Planner<'_> {
     /// Decides for an object that cannot be edited, because it is encrypted or of an unknown kind.
     /// Only a whole earlier version can take its place.
     fn of_opaque(&self, old: &StoredObject, new: &StoredObject) -> Decision {
-        let (name, overwrites) = (&old.name, self.options.overwrites);
+        if new.is_terminating() {
+            return Cancel.because(CANCELLED).writing(self.survey.last_version(old).clone());
+        }
+
+        let name = &old.name;
+        let overwrites = self.options.overwrites;
         let has_status = !is_any(name, &["configmaps", "secrets"]);
         // Waiting destroys what these hold.
         let holds_data =
             is_container(name) || is_custom(name) || is_any(name, &["persistentvolumeclaims", "persistentvolumes"]);
         let is_forced = overwrites && self.is_named(old);
-        let refusal = if new.is_terminating() {
-            return Cancel.because(CANCELLED).writing(self.survey.last_version(old).clone());
-        } else if !old.is_same_object(new) {
-            (has_status || !overwrites).then(|| Blocked.because(if has_status { IRREPLACEABLE } else { MADE_ANEW }))
+
+        let is_anew = !old.is_same_object(new);
+        let refusal = if is_anew && has_status {
+            Some(Blocked.because(IRREPLACEABLE))
+        } else if is_anew && !overwrites {
+            Some(Blocked.because(MADE_ANEW))
+        } else if is_anew {
+            None
         } else if holds_data && !new.is_readable() && !is_forced {
             let advice = "it cannot be read and has changed, so it may be terminating: if it is, name it with \
                           --overwrite at once; otherwise say --except";
@@ -163,6 +182,7 @@ impl Planner<'_> {
             Some(new) => new.is_same_object(owner),
             None => self.cascade.selected.contains(owner.key()) && !self.cascade.is_excepted(owner),
         };
+
         let mut references = owner_references(&old.json());
         references.retain(|reference| {
             let owner = reference["uid"].as_str().and_then(|uid| self.uids_then.get(uid));
@@ -173,22 +193,29 @@ impl Planner<'_> {
 
     /// Lets an object name the successors of those of its owners that were made anew.
     pub(super) fn with_present_owners(&self, object: StoredObject) -> StoredObject {
-        let successor = |uid: &str| {
-            let owner = self.uids_then.get(uid)?;
-            let new = self.survey.now.get(owner.key()).filter(|new| new.is_readable() && new.facts().uid != uid)?;
-            (!owner.traits().is_between_templates).then(|| &new.facts().uid)
-        };
-        if !object.facts().owners.iter().any(|owner| successor(&owner.uid).is_some()) {
+        if !object.facts().owners.iter().any(|owner| self.successor_of(&owner.uid).is_some()) {
             return object;
         }
+
         let mut json = object.json();
         let mut references = owner_references(&json);
         for reference in &mut references {
-            if let Some(uid) = reference["uid"].as_str().and_then(successor) {
+            if let Some(uid) = reference["uid"].as_str().and_then(|uid| self.successor_of(uid)) {
                 set_field(reference, "/uid", Some(json!(uid)));
             }
         }
         set_owner_references(&mut json, references);
         object.with_json(&json).unwrap_or(object)
+    }
+
+    /// Returns the UID of the object that was made anew in place of an owner of the moment.
+    fn successor_of(&self, uid: &str) -> Option<&str> {
+        let owner = self.uids_then.get(uid)?;
+        if owner.traits().is_between_templates {
+            return None;
+        }
+
+        let new = self.survey.now.get(owner.key())?;
+        if new.is_readable() && new.facts().uid != uid { Some(&new.facts().uid) } else { None }
     }
 }

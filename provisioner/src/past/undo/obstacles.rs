@@ -33,19 +33,28 @@ impl Planner<'_> {
     pub(super) fn withdraw(&mut self) -> bool {
         let lookup = self.lookup();
         let obstacle = |object: &StoredObject| {
-            let found = (self.of_namespace(object).or_else(|| self.of_crd(object)))
-                .or_else(|| self.of_readability(object))
-                .or_else(|| self.of_allocations(object, &lookup))
-                .or_else(|| self.of_reclaim_policy(object))
-                .or_else(|| self.of_services(object))
-                .or_else(|| self.of_owners(object, &lookup))
-                .or_else(|| self.of_templates(object, &lookup));
+            let found = self.obstacle_to(object, &lookup);
             Some((object.key().to_vec(), object.name.clone(), found?))
         };
         let withdrawn: Vec<_> = self.decisions.written.values().filter_map(obstacle).collect();
+
         let has_withdrawn = !withdrawn.is_empty();
-        withdrawn.into_iter().for_each(|(key, name, verdict)| self.decisions.set(&key, &name, verdict));
+        for (key, name, verdict) in withdrawn {
+            self.decisions.set(&key, &name, verdict);
+        }
         has_withdrawn
+    }
+
+    /// The first check that fails decides.
+    fn obstacle_to(&self, object: &StoredObject, lookup: &Lookup<'_>) -> Option<Decision> {
+        self.of_namespace(object)
+            .or_else(|| self.of_crd(object))
+            .or_else(|| self.of_readability(object))
+            .or_else(|| self.of_allocations(object, lookup))
+            .or_else(|| self.of_reclaim_policy(object))
+            .or_else(|| self.of_services(object))
+            .or_else(|| self.of_owners(object, lookup))
+            .or_else(|| self.of_templates(object, lookup))
     }
 
     fn lookup(&self) -> Lookup<'_> {
@@ -53,16 +62,18 @@ impl Planner<'_> {
         for new in self.survey.now.values() {
             lookup.holders.extend(new.traits().allocations.iter().map(|allocation| (&allocation[..], new)));
         }
+
         for object in self.survey.now.values().chain(self.survey.then.values()).filter(|object| !object.is_readable()) {
             lookup.unreadable.entry(&object.name.name).or_default().push(object);
         }
+
         let records =
             self.survey.then.values().filter(|old| is_any(&old.name, &["replicasets", "controllerrevisions", "pods"]));
         for (record, workload) in records.filter_map(|old| Some((old, old.controller()?))) {
             let action = self.decisions.action(record.key());
-            if action == Some(DetailedAction::Blocked)
-                || (action == Some(DetailedAction::Restore) && record.whole_json().is_none())
-            {
+            let is_blocked = action == Some(DetailedAction::Blocked);
+            let is_restored_unedited = action == Some(DetailedAction::Restore) && record.whole_json().is_none();
+            if is_blocked || is_restored_unedited {
                 lookup.late_templates.insert(&workload.uid, &record.name);
             }
         }
@@ -70,9 +81,12 @@ impl Planner<'_> {
     }
 
     fn of_namespace(&self, StoredObject { name, .. }: &StoredObject) -> Option<Decision> {
+        if name.namespace.is_empty() {
+            return None;
+        }
+
         let key = name.key_beside("namespaces", &name.namespace);
         let state = match self.afterwards(&key) {
-            _ if name.namespace.is_empty() => return None,
             None => "gone",
             Some(namespace) if namespace.is_terminating() => "terminating",
             Some(namespace)
@@ -82,6 +96,7 @@ impl Planner<'_> {
             }
             Some(_) => return None,
         };
+
         match self.decisions.action(&key) {
             Some(DetailedAction::Blocked) => blocked("its namespace is blocked"),
             Some(_) | None => blocked(format!("its namespace is {state}: undo namespace/{} first", name.namespace)),
@@ -89,15 +104,21 @@ impl Planner<'_> {
     }
 
     fn of_crd(&self, object: &StoredObject) -> Option<Decision> {
-        let (name, facts) = (&object.name, object.facts());
-        if let Some(stored) =
-            object.traits().stored_versions.iter().find(|stored| name.is(CRDS) && !facts.versions.contains(stored))
+        let name = &object.name;
+        let facts = object.facts();
+        if name.is(CRDS)
+            && let Some(stored) = object.traits().stored_versions.iter().find(|stored| !facts.versions.contains(stored))
         {
             return blocked(format!("objects are stored as {stored} now, which it lacks, so their lists would fail"));
         }
-        let (key, resource, version) = (name.key_beside(CRDS, &name.resource), &name.resource, &facts.api_version);
+        if !is_custom(name) {
+            return None;
+        }
+
+        let resource = &name.resource;
+        let version = &facts.api_version;
+        let key = name.key_beside(CRDS, resource);
         match self.afterwards(&key) {
-            _ if !is_custom(name) => None,
             None if self.survey.then.contains_key(&key) => {
                 blocked(format!("its CRD is gone: undo crd/{resource} first"))
             }
@@ -111,17 +132,24 @@ impl Planner<'_> {
 
     /// One value that a kube-apiserver cannot decrypt or decode fails every list of its resource.
     fn of_readability(&self, object: &StoredObject) -> Option<Decision> {
-        let (own, all) = (EncryptionKey::of(&object.version.value), &self.survey.encryptions);
+        if self.options.allows_unreadable_values {
+            return None;
+        }
+
+        let own = EncryptionKey::of(&object.version.value);
+        let all = &self.survey.encryptions;
         // One key usually serves several resources, but each has its own list of keys.
         let may_be_in_use = all.get(&object.name.resource).is_none_or(|in_use| in_use.contains_key(&own));
+
         let doubt = match &own {
-            _ if self.options.allows_unreadable_values => return None,
             None if object.name.prefix.is_none() => return None,
             None if matches!(object.undecoded(), Some(Undecoded::Damaged(_))) => "its value is damaged".to_string(),
             None if may_be_in_use => return None,
             None => "no present one is encrypted as it is (identity)".to_string(),
             Some(EncryptionKey { name, id, .. }) => {
-                match (all.values().filter_map(|in_use| in_use.get(&own)).min().filter(|_| may_be_in_use), id) {
+                let oldest_revision =
+                    if may_be_in_use { all.values().filter_map(|in_use| in_use.get(&own)).min() } else { None };
+                match (oldest_revision, id) {
                     (None, None) => format!("no present one is encrypted as it is ({name})"),
                     (None, Some(id)) => format!("no present one is encrypted as it is ({name}, key {id})"),
                     // A name proves nothing, but a value from before the moment has the same key.
@@ -134,6 +162,7 @@ impl Planner<'_> {
                 }
             }
         };
+
         blocked(format!("{doubt}: if the kube-apiserver still reads it, say --allow-unreadable-values"))
     }
 
@@ -158,9 +187,10 @@ impl Planner<'_> {
         let is_doomed = is_safe_now
             && object.facts().is_reclaimed
             && (is_unclaimed || object.json()["status"]["phase"] == "Released");
-        is_doomed.then(|| {
-            DetailedAction::Blocked.because("its former reclaim policy would delete its disk: undo its claim first")
-        })
+        if !is_doomed {
+            return None;
+        }
+        blocked("its former reclaim policy would delete its disk: undo its claim first")
     }
 
     /// Requests fail while a Service is missing that the kube-apiserver calls for them.
@@ -177,17 +207,14 @@ impl Planner<'_> {
     /// The garbage collector deletes an object whose owners are all gone. One whose deletion is
     /// cancelled is saved all the same, without them.
     fn of_owners(&self, object: &StoredObject, lookup: &Lookup<'_>) -> Option<Decision> {
-        let exists = |owner: &ObjectOwner| {
-            let known = [&self.uids_then, &self.uids_now].into_iter().filter_map(|uids| uids.get(&owner.uid[..]));
-            let mut known = known.filter_map(|known| self.afterwards(known.key()));
-            let mut unreadable = lookup.unreadable.get(&owner.name[..]).into_iter().flatten();
-            known.any(|known| known.facts().uid == owner.uid && !known.is_terminating())
-                || unreadable.any(|twin| may_be(&twin.name, owner) && self.afterwards(twin.key()).is_some())
-        };
-        let owners = &object.facts().owners;
         let is_saved =
             self.decisions.action(object.key()) == Some(DetailedAction::Cancel) && object.whole_json().is_some();
-        let owner = owners.first().filter(|_| !is_saved && !owners.iter().any(exists))?;
+        let owners = &object.facts().owners;
+        if is_saved || owners.iter().any(|owner| self.will_exist(owner, lookup)) {
+            return None;
+        }
+
+        let owner = owners.first()?;
         match self.owner_then(owner).and_then(|old| self.decisions.action(old.key())) {
             Some(DetailedAction::Skip) => Some(DetailedAction::Skip.because("its owner is skipped")),
             Some(_) | None => blocked(format!(
@@ -197,14 +224,27 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns whether an owner is there once the plan is carried out, or may be.
+    fn will_exist(&self, owner: &ObjectOwner, lookup: &Lookup<'_>) -> bool {
+        let known = [&self.uids_then, &self.uids_now].into_iter().filter_map(|uids| uids.get(&owner.uid[..]));
+        let mut known = known.filter_map(|known| self.afterwards(known.key()));
+        if known.any(|known| known.facts().uid == owner.uid && !known.is_terminating()) {
+            return true;
+        }
+
+        let Some(unreadable) = lookup.unreadable.get(&owner.name[..]) else { return false };
+        unreadable.iter().any(|twin| may_be(&twin.name, owner) && self.afterwards(twin.key()).is_some())
+    }
+
     /// A workload that does not find its earlier templates starts all pods with its newest.
     fn of_templates(&self, object: &StoredObject, lookup: &Lookup<'_>) -> Option<Decision> {
         let starts_pods = self.decisions.action(object.key()) == Some(DetailedAction::Restore)
             && self.is_in_live_namespace(&object.name);
-        let record = lookup
-            .late_templates
-            .get(&object.facts().uid[..])
-            .filter(|_| starts_pods && object.traits().is_between_templates)?;
+        if !starts_pods || !object.traits().is_between_templates {
+            return None;
+        }
+
+        let record = lookup.late_templates.get(&object.facts().uid[..])?;
         blocked(format!(
             "{record} cannot come back before it, so its pods would run other templates: mend that, or say --except"
         ))

@@ -86,12 +86,10 @@ pub(super) fn order(survey: &UndoSurvey, decisions: &Decisions) -> UndoOrder {
         let guards = [key.to_vec()].into_iter().chain(others).map(guard).collect();
         // Another Service that has taken a port leaves the very bitmap that is wanted.
         let is_strict = stage == UndoStage::Reserve;
-        order
-            .stages
-            .entry(stage)
-            .or_default()
-            .push((name.clone(), Write { key: key.to_vec(), value, guards, is_strict }));
+        let write = Write { key: key.to_vec(), value, guards, is_strict };
+        order.stages.entry(stage).or_default().push((name.clone(), write));
     };
+
     for range in survey.now.values().filter(|new| new.name.is("ranges")) {
         let services = written.iter().filter(|object| object.name.prefix == range.name.prefix && !is_cancelled(object));
         let addresses: Vec<ServiceAddress> =
@@ -100,30 +98,48 @@ pub(super) fn order(survey: &UndoSurvey, decisions: &Decisions) -> UndoOrder {
             add(UndoStage::Reserve, &range.name, range.key(), Some(value), Vec::new());
         }
     }
+
     for (Put { object, .. }, depth) in puts.iter().zip(depths(&puts)) {
-        let (name, depth) = (&object.name, if only_cancels { 0 } else { depth });
-        let ip_address = |address: &ServiceAddress| match address {
-            ServiceAddress::ClusterIp(ip) => Some(name.key_beside("ipaddresses", &ip.to_string())),
-            ServiceAddress::NodePort(_) => None,
-        };
-        let mut others: Vec<_> = object.facts().addresses.iter().filter_map(ip_address).take(3).collect();
+        let name = &object.name;
+        let depth = if only_cancels { 0 } else { depth };
+
+        let addresses = object.facts().addresses.iter();
+        let mut others: Vec<_> = addresses.filter_map(|address| ip_address_key(name, address)).take(3).collect();
         let is_inside = !name.namespace.is_empty() && depth < NAMESPACE_DEPTH && !only_cancels;
-        others.extend(is_inside.then(|| name.key_beside("namespaces", &name.namespace)));
+        if is_inside {
+            others.push(name.key_beside("namespaces", &name.namespace));
+        }
+
         add(UndoStage::Objects(depth), name, object.key(), Some(object.version.value.clone()), others);
     }
-    for (key, planned) in
-        decisions.objects.iter().filter(|(_, planned)| planned.action == DetailedAction::Delete && !only_cancels)
-    {
-        add(UndoStage::Deletions, &planned.object, key, None, Vec::new());
+
+    if !only_cancels {
+        for (key, planned) in decisions.objects.iter().filter(|(_, planned)| planned.action == DetailedAction::Delete) {
+            add(UndoStage::Deletions, &planned.object, key, None, Vec::new());
+        }
     }
+
     for (stage, writes) in &mut order.stages {
-        // A namespace and owners are deleted first, so that nothing replaces the rest.
-        let is_deletion = *stage == UndoStage::Deletions;
-        writes.sort_by_key(
-            |(name, _)| if is_deletion { (!name.is("namespaces"), least_depth(name)) } else { (true, rank(name)) },
-        );
+        if *stage == UndoStage::Deletions {
+            // A namespace and owners are deleted first, so that nothing replaces the rest.
+            writes.sort_by_key(|(name, _)| (!name.is("namespaces"), least_depth(name)));
+        } else {
+            writes.sort_by_key(|(name, _)| rank(name));
+        }
     }
     order
+}
+
+/// Returns the key of the IPAddress that records an address of a Service.
+fn ip_address_key(service: &ObjectName, address: &ServiceAddress) -> Option<Vec<u8>> {
+    match address {
+        ServiceAddress::ClusterIp(ip) => Some(service.key_beside("ipaddresses", &ip.to_string())),
+        ServiceAddress::NodePort(_) => None,
+    }
+}
+
+fn uid_of(reference: &Value) -> String {
+    reference["uid"].as_str().unwrap_or_default().to_string()
 }
 
 impl UndoOrder {
@@ -135,6 +151,7 @@ impl UndoOrder {
         let standing: HashSet<&str> = standing.map(|new| &new.facts().uid[..]).collect();
         let coming: HashSet<&str> = written.iter().map(|object| &object.facts().uid[..]).collect();
         let known: HashSet<&str> = survey.then.values().map(|old| &old.facts().uid[..]).collect();
+
         let mut put = |object: &&StoredObject| {
             let name = &object.name;
             let is_live =
@@ -142,21 +159,25 @@ impl UndoOrder {
             let is_marked = survey.now.get(object.key()).is_some_and(StoredObject::is_terminating);
             let is_lost = |uid: &str| is_marked && (known.contains(uid) || !survey.then.contains_key(object.key()));
             let is_missing = |uid: &str| !standing.contains(uid) && (coming.contains(uid) || is_lost(uid));
+
             let least_depth =
                 if is_live && object.is_readable() && !name.is("namespaces") { 0 } else { least_depth(name) };
             let whole = || Put { object: (*object).clone(), later_owners: Vec::new(), least_depth };
             if !is_live || !object.facts().owners.iter().any(|owner| is_missing(&owner.uid)) {
                 return whole();
             }
-            let (mut json, uid) =
-                (object.json(), |reference: &Value| reference["uid"].as_str().unwrap_or_default().to_string());
+
+            let mut json = object.json();
             let (mut later, kept): (Vec<_>, _) =
-                owner_references(&json).into_iter().partition(|reference| is_missing(&uid(reference)));
+                owner_references(&json).into_iter().partition(|reference| is_missing(&uid_of(reference)));
             set_owner_references(&mut json, kept);
             let Some(detached) = object.with_json(&json) else { return whole() };
-            later.retain(|reference| coming.contains(&uid(reference)[..]));
-            let later_owners = later.iter().map(uid).collect();
-            self.links.extend((!later.is_empty()).then(|| (object.key().to_vec(), later)));
+
+            later.retain(|reference| coming.contains(&uid_of(reference)[..]));
+            let later_owners = later.iter().map(uid_of).collect();
+            if !later.is_empty() {
+                self.links.insert(object.key().to_vec(), later);
+            }
             Put { object: detached, later_owners, least_depth }
         };
         written.iter().map(&mut put).collect()
@@ -171,42 +192,61 @@ fn least_depth(name: &ObjectName) -> usize {
 /// dependents that do not name it yet, the pods of a Node, the claim of a volume, the account of
 /// a token, and the Services that a kube-apiserver calls because of it.
 fn depths(puts: &[Put]) -> Vec<usize> {
-    let (mut by_uid, mut by_key, mut unreadable) = (HashMap::new(), HashMap::new(), HashMap::<_, Vec<_>>::new());
+    let earlier = predecessors(puts);
+    let depths = settled(puts.iter().map(|put| put.least_depth).collect(), &earlier);
+
+    // The owners of these are not known, so they follow all that may be one.
+    let is_sealed = |put: &Put| !put.object.is_readable() && is_any(&put.object.name, &["secrets", "configmaps"]);
+    let owners = puts.iter().zip(&depths).filter(|(put, depth)| put.least_depth == 0 && **depth < NAMESPACE_DEPTH);
+    let sealed = owners.map(|(_, depth)| depth + 1).max().unwrap_or(0);
+    let depths = puts.iter().zip(&depths).map(|(put, depth)| if is_sealed(put) { sealed } else { *depth }).collect();
+    settled(depths, &earlier)
+}
+
+/// Returns for each put the places of those that must precede it.
+fn predecessors(puts: &[Put]) -> Vec<Vec<usize>> {
+    let mut by_uid = HashMap::new();
+    let mut by_key = HashMap::new();
+    let mut unreadable = HashMap::<_, Vec<_>>::new();
     for (at, Put { object, .. }) in puts.iter().enumerate() {
         by_key.insert(object.key(), at);
-        match object.is_readable() {
-            true => _ = by_uid.insert(&object.facts().uid, at),
-            false => unreadable.entry(&object.name.name).or_default().push(at),
+        if object.is_readable() {
+            by_uid.insert(&object.facts().uid, at);
+        } else {
+            unreadable.entry(&object.name.name).or_default().push(at);
         }
     }
+
     let mut earlier = vec![Vec::new(); puts.len()];
     for (at, Put { object, later_owners, .. }) in puts.iter().enumerate() {
         let facts = object.facts();
         let uids = facts.owners.iter().map(|owner| &owner.uid).chain([&facts.claim_uid, &facts.account_uid]);
         earlier[at].extend(uids.filter(|uid| !uid.is_empty()).filter_map(|uid| by_uid.get(uid)));
         for owner in &facts.owners {
-            let twins = unreadable.get(&owner.name).into_iter().flatten();
-            earlier[at].extend(twins.filter(|twin| may_be(&puts[**twin].object.name, owner)));
+            if let Some(twins) = unreadable.get(&owner.name) {
+                earlier[at].extend(twins.iter().filter(|twin| may_be(&puts[**twin].object.name, owner)));
+            }
         }
+
         let services =
             object.traits().called_services.iter().map(|service| object.name.key_beside("services", service));
         earlier[at].extend(services.filter_map(|key| by_key.get(&key[..]).copied()));
+
         let node = object.node_key().and_then(|key| by_key.get(&key[..]).copied());
-        let later = later_owners.iter().filter_map(|uid| by_uid.get(uid).copied()).chain(node);
-        later.for_each(|later| earlier[later].push(at));
+        for later in later_owners.iter().filter_map(|uid| by_uid.get(uid).copied()).chain(node) {
+            earlier[later].push(at);
+        }
     }
-    let settled = |depths: Vec<usize>| {
-        (0..DEPTH_MAX).fold(depths, |depths, _| {
-            let below = |(own, all): (&usize, &Vec<usize>)| {
-                all.iter().map(|at| depths[*at] + 1).fold(*own, usize::max).min(DEPTH_MAX)
-            };
-            depths.iter().zip(&earlier).map(below).collect()
-        })
-    };
-    let depths = settled(puts.iter().map(|put| put.least_depth).collect());
-    // The owners of these are not known, so they follow all that may be one.
-    let is_sealed = |put: &Put| !put.object.is_readable() && is_any(&put.object.name, &["secrets", "configmaps"]);
-    let owners = puts.iter().zip(&depths).filter(|(put, depth)| put.least_depth == 0 && **depth < NAMESPACE_DEPTH);
-    let sealed = owners.map(|(_, depth)| depth + 1).max().unwrap_or(0);
-    settled(puts.iter().zip(&depths).map(|(put, depth)| if is_sealed(put) { sealed } else { *depth }).collect())
+    earlier
+}
+
+/// Raises each depth above those of its predecessors.
+fn settled(mut depths: Vec<usize>, earlier: &[Vec<usize>]) -> Vec<usize> {
+    for _ in 0..DEPTH_MAX {
+        let below = |(own, all): (&usize, &Vec<usize>)| {
+            all.iter().map(|at| depths[*at] + 1).fold(*own, usize::max).min(DEPTH_MAX)
+        };
+        depths = depths.iter().zip(earlier).map(below).collect();
+    }
+    depths
 }

@@ -164,7 +164,10 @@ fn given_name_of<'a>(selection: &ObjectSelection, old: &'a StoredObject) -> Opti
     {
         return Some(("", release));
     }
-    selection.names(old.key(), &old.name).then_some((&old.name.resource[..], &old.name.name[..]))
+    if !selection.names(old.key(), &old.name) {
+        return None;
+    }
+    Some((&old.name.resource, &old.name.name))
 }
 
 /// Returns the second before the deletion of an object began.

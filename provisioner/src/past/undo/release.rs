@@ -16,7 +16,8 @@ pub(super) fn is_newest_record(record: &StoredObject, all: &StoredObjects) -> bo
     let Some((release, version)) = record.name.recorded_release() else { return false };
     let stem = record.key().strip_suffix(version.to_string().as_bytes()).unwrap_or(record.key());
     let others = all.range(stem.to_vec()..).take_while(|(key, _)| key.starts_with(stem));
-    others.filter_map(|(_, other)| other.name.recorded_release()).all(|other| other.0 != release || other.1 <= version)
+    let mut records = others.filter_map(|(_, other)| other.name.recorded_release());
+    records.all(|(other_release, other_version)| other_release != release || other_version <= version)
 }
 
 /// Returns an earlier revision to take, if the survey's moment lies within the uninstalling of a
@@ -38,6 +39,7 @@ fn is_marked_by_its_signs(survey: &UndoSurvey, record: &StoredObject) -> bool {
             && hook.traits().hook_events.contains("-delete")
             && hook.version.create_revision > record.version.revision
     });
+
     // Helm deletes no record that it has not marked, but the deletion of a namespace does.
     let deleted_at = |key: &[u8]| survey.history.deletions.get(key).and_then(|deletion| deletion.revision);
     let was_marked_before = deleted_at(record.key()).is_some_and(|end| {
@@ -48,5 +50,6 @@ fn is_marked_by_its_signs(survey: &UndoSurvey, record: &StoredObject) -> bool {
             && !survey.history.last_versions.contains_key(record.key())
             && !survey.is_taken(&record.name.key_beside("namespaces", namespace))
     });
+
     has_later_hook || was_marked_before
 }

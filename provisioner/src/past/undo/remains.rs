@@ -15,9 +15,8 @@ const TEMPLATE_LABEL: &str = "controller-revision-hash";
 /// Returns the ReplicaSets and pods by the UID of their controller.
 pub(super) fn by_controller(all: &StoredObjects) -> HashMap<&str, Vec<&StoredObject>> {
     let mut controlled = HashMap::<_, Vec<_>>::new();
-    for object in
-        all.values().filter(|object| is_any(&object.name, &["replicasets", "pods"]) && !object.is_terminating())
-    {
+    let members = all.values().filter(|object| is_any(&object.name, &["replicasets", "pods"]));
+    for object in members.filter(|object| !object.is_terminating()) {
         if let Some(controller) = object.controller() {
             controlled.entry(&controller.uid[..]).or_default().push(object);
         }
@@ -25,21 +24,35 @@ pub(super) fn by_controller(all: &StoredObjects) -> HashMap<&str, Vec<&StoredObj
     controlled
 }
 
+/// Looks a workload up in the result of [`by_controller`].
+pub(super) fn controlled_by<'a, 'b>(
+    all: &'b HashMap<&str, Vec<&'a StoredObject>>,
+    workload: &StoredObject,
+) -> &'b [&'a StoredObject] {
+    all.get(&workload.facts().uid[..]).map_or(&[], Vec::as_slice)
+}
+
 impl Planner<'_> {
     pub(super) fn name_lost_volumes(&mut self) {
         let survey = self.survey;
         for old in self.cascade.selected.iter().filter_map(|key| survey.then.get(*key)) {
             let claim = self.decisions.written.get(old.key()).unwrap_or(old);
-            let (Some(key), action) = (claim.volume_key(), self.decisions.action(old.key())) else { continue };
-            let (volume, uid, name) = (self.afterwards(&key), claim.facts().uid.clone(), claim.facts().volume.clone());
+            let Some(key) = claim.volume_key() else { continue };
+            let action = self.decisions.action(old.key());
+            let volume = self.afterwards(&key);
+            let uid = claim.facts().uid.clone();
+            let name = claim.facts().volume.clone();
+
             if action == Some(DetailedAction::Skip) && self.decisions.action(&key) == Some(DetailedAction::Blocked) {
                 if let Some(volume) = survey.then.get(&key) {
                     self.decisions.set(&key, &volume.name, DetailedAction::Skip.because("its claim is skipped"));
                 }
                 continue;
-            } else if action != Some(DetailedAction::Restore) {
+            }
+            if action != Some(DetailedAction::Restore) {
                 continue;
             }
+
             let lost = "the claim will be Lost, and must be deleted to get an empty volume";
             let trouble = match volume {
                 None => format!("is gone: {lost}"),
@@ -54,12 +67,17 @@ impl Planner<'_> {
                 Some(_) => continue,
             };
             self.decisions.add_note(old.key(), &format!("its volume {name} {trouble}"));
+
             let is_unnamed = self.decisions.action(&key) != Some(DetailedAction::Blocked);
             let was_lost =
                 old.volume_key().is_some() && !survey.then.contains_key(&key) && !survey.now.contains_key(&key);
             if is_unnamed && !was_lost {
-                let (prefix, resource) = (old.name.prefix.clone(), "persistentvolumes".into());
-                let volume = ObjectName { prefix, namespace: String::new(), resource, name };
+                let volume = ObjectName {
+                    prefix: old.name.prefix.clone(),
+                    namespace: String::new(),
+                    resource: "persistentvolumes".into(),
+                    name,
+                };
                 let note = format!("it was the volume of {}, and {trouble}", old.name);
                 self.decisions.set(&key, &volume, DetailedAction::Blocked.because(note));
             }
@@ -69,22 +87,31 @@ impl Planner<'_> {
     /// A controller leads the pods of a workload to its template, and to no other.
     pub(super) fn name_unreplaced_templates(&mut self) {
         let survey = self.survey;
-        let (then, now) = (by_controller(&survey.then), by_controller(&survey.now));
+        let then = by_controller(&survey.then);
+        let now = by_controller(&survey.now);
+
         let selected = || self.cascade.selected.iter().filter_map(|key| survey.then.get(*key));
         let lost_pods = selected().filter(|old| old.name.is("pods") && survey.is_taken(old.key()));
         let bereft = lost_pods.filter_map(|pod| self.owner_then(pod.controller()?));
         let bereft = bereft.filter(|workload| workload.traits().is_between_templates);
-        let workloads = selected().filter(|_| self.options.overwrites).chain(bereft);
-        let workloads: BTreeMap<_, _> = workloads.map(|workload| (workload.key(), workload)).collect();
+
+        let mut workloads = BTreeMap::new();
+        if self.options.overwrites {
+            workloads.extend(selected().map(|workload| (workload.key(), workload)));
+        }
+        workloads.extend(bereft.map(|workload| (workload.key(), workload)));
+
         for old in workloads.into_values().filter(|old| !self.cascade.is_excepted(old)) {
             let Some(new) = survey.now.get(old.key()) else { continue };
-            let [former, present] = [(&then, old), (&now, new)]
-                .map(|(all, workload)| all.get(&workload.facts().uid[..]).map_or(&[][..], Vec::as_slice));
+            let former = controlled_by(&then, old);
+            let present = controlled_by(&now, new);
+
             let strays = match &old.name.resource[..] {
                 "deployments" if old.traits().is_between_templates => stray_replica_sets(old, former, present),
                 "statefulsets" | "daemonsets" => stray_pods(old, former, present),
                 _ => continue,
             };
+
             for (stray, remedy) in strays {
                 if !self.cascade.is_excepted(stray)
                     && !self.decisions.action(stray.key()).is_some_and(DetailedAction::puts)
@@ -121,8 +148,11 @@ fn stray_replica_sets<'a>(
 
 /// Compares the pods of a StatefulSet by their names, and those of a DaemonSet by their Nodes.
 fn stray_pods<'a>(set: &StoredObject, former: &[&'a StoredObject], present: &[&'a StoredObject]) -> Strays<'a> {
-    let (json, is_stateful) = (set.json(), set.name.is("statefulsets"));
-    let (strategy, newest) = (&json["spec"]["updateStrategy"], &json["status"]["updateRevision"]);
+    let json = set.json();
+    let is_stateful = set.name.is("statefulsets");
+    let strategy = &json["spec"]["updateStrategy"];
+    let newest = &json["status"]["updateRevision"];
+
     let place = |pod: &'a StoredObject| if is_stateful { &pod.name.name } else { &pod.traits().node };
     let is_below_partition = |pod: &StoredObject| {
         let ordinal = pod.name.name.rsplit('-').next().and_then(|ordinal| ordinal.parse::<u64>().ok());
@@ -132,30 +162,40 @@ fn stray_pods<'a>(set: &StoredObject, former: &[&'a StoredObject], present: &[&'
     let is_reproduced = |old: &StoredObject| {
         !set.traits().is_between_templates || is_below_partition(old) || *newest == old.label(TEMPLATE_LABEL)
     };
+
     let templates: HashSet<_> = former.iter().map(|old| old.label(TEMPLATE_LABEL)).collect();
     let mut former: HashMap<_, _> = former.iter().map(|old| (place(old), *old)).collect();
     let mut strays = Strays::new();
     for pod in present {
-        let (old, template) = (former.remove(place(pod)), pod.label(TEMPLATE_LABEL));
-        let (is_new, is_ready) = (*newest != template && !templates.contains(template), is_ready(&pod.json()));
+        let old = former.remove(place(pod));
+        let template = pod.label(TEMPLATE_LABEL);
+        let is_new = *newest != template && !templates.contains(template);
+        let is_ready = is_ready(&pod.json());
         // Such a StatefulSet waits for a pod to be ready before it replaces that very pod.
         let is_waited_for = is_stateful && is_new && !is_ready && json["spec"]["podManagementPolicy"] != "Parallel";
         let is_held = is_waited_for || is_below_partition(pod) || strategy["type"] == "OnDelete";
+
         match old {
             Some(old) if old.label(TEMPLATE_LABEL) == template => {}
             Some(old) if !is_reproduced(old) => {
-                strays.extend((is_held || is_new || !is_ready).then_some((*pod, ROLL_BACK)))
+                if is_held || is_new || !is_ready {
+                    strays.push((*pod, ROLL_BACK));
+                }
             }
-            Some(_) => strays.extend(is_held.then_some((*pod, DELETE_POD))),
-            None => strays.extend(is_waited_for.then_some((*pod, DELETE_POD))),
+            Some(_) if is_held => strays.push((*pod, DELETE_POD)),
+            None if is_waited_for => strays.push((*pod, DELETE_POD)),
+            Some(_) | None => {}
         }
     }
-    let missing = former.into_values().filter(|old| is_stateful && !is_reproduced(old));
-    strays.extend(missing.map(|old| (old, ROLL_BACK)));
+
+    if is_stateful {
+        let missing = former.into_values().filter(|old| !is_reproduced(old));
+        strays.extend(missing.map(|old| (old, ROLL_BACK)));
+    }
     strays
 }
 
 fn is_ready(pod: &Value) -> bool {
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    let Some(conditions) = pod["status"]["conditions"].as_array() else { return false };
+    conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }

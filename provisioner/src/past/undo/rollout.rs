@@ -6,7 +6,7 @@ use tenure_kube_data::{set_field, with_progress};
 
 use super::actions::DetailedAction;
 use super::planner::{Planner, Rollout};
-use super::remains::by_controller;
+use super::remains::{by_controller, controlled_by};
 use super::stored::{StoredObject, StoredObjects};
 
 /// The size of the Deployment for which a ReplicaSet was scaled. With another, it is scaled anew.
@@ -24,34 +24,47 @@ impl Rollout {
         if stuck.is_some_and(|set| count(&set.json(), "/status/readyReplicas") > 0) {
             return Vec::new();
         }
+
         let resized = |(key, former): &(Vec<u8>, Option<Value>)| {
             let set = present.get(key)?;
-            let (before, mut after) = (set.json(), set.json());
-            let replicas = former.as_ref().map_or(0, |former| count(former, "/spec/replicas"));
-            set_field(&mut after, "/spec/replicas", Some(json!(replicas)));
-            if let Some((former, Value::Object(all))) = former.as_ref().zip(after.pointer_mut("/metadata/annotations"))
-            {
-                let annotation = |name: &str| Some((name.into(), former["metadata"]["annotations"].get(name)?.clone()));
-                all.extend(SCALED_FOR.into_iter().filter_map(annotation));
-            }
-            (after != before).then(|| (set, with_progress(&set.name, &after, &before)))
+            Some((set, with_former_size(set, former.as_ref())?))
         };
         self.sets.iter().filter_map(resized).collect()
     }
 }
 
+/// Returns the fields of a ReplicaSet with the size of the moment. `None`: it has that size.
+fn with_former_size(set: &StoredObject, former: Option<&Value>) -> Option<Value> {
+    let before = set.json();
+    let mut after = set.json();
+
+    let replicas = former.map_or(0, |former| count(former, "/spec/replicas"));
+    set_field(&mut after, "/spec/replicas", Some(json!(replicas)));
+    if let Some(former) = former
+        && let Some(Value::Object(all)) = after.pointer_mut("/metadata/annotations")
+    {
+        let annotation = |name: &str| Some((name.into(), former["metadata"]["annotations"].get(name)?.clone()));
+        all.extend(SCALED_FOR.into_iter().filter_map(annotation));
+    }
+
+    if after == before { None } else { Some(with_progress(&set.name, &after, &before)) }
+}
+
 impl Planner<'_> {
     pub(super) fn resize_rollouts(&mut self) {
         let survey = self.survey;
-        let (then, now) = (by_controller(&survey.then), by_controller(&survey.now));
+        let then = by_controller(&survey.then);
+        let now = by_controller(&survey.now);
+
         for old in self.cascade.selected.iter().filter_map(|key| survey.then.get(*key)) {
             let action = self.decisions.action(old.key());
             let goes_back = self.options.overwrites && action.is_none_or(DetailedAction::puts);
             if !goes_back || !old.name.is("deployments") || !old.traits().is_between_templates {
                 continue;
             }
-            let [former, present] =
-                [&then, &now].map(|all| all.get(&old.facts().uid[..]).map_or(&[][..], Vec::as_slice));
+
+            let former = controlled_by(&then, old);
+            let present = controlled_by(&now, old);
             let running: Vec<_> = former.iter().filter(|set| count(&set.json(), "/spec/replicas") > 0).collect();
             let is_paused = old.json()["spec"]["paused"] == true;
             let newest = running.iter().max_by_key(|set| revision(set));
@@ -59,6 +72,7 @@ impl Planner<'_> {
             if (!is_paused && stuck.is_none()) || running.iter().any(|set| self.afterwards(set.key()).is_none()) {
                 continue;
             }
+
             let former_of =
                 |set: &StoredObject| running.iter().find(|old| old.key() == set.key()).map(|old| old.json());
             let free = present.iter().filter(|set| !self.cascade.is_excepted(set));
@@ -66,6 +80,7 @@ impl Planner<'_> {
             let stuck = stuck.map(|set| set.key().to_vec());
             sets.sort_by_key(|(key, former)| (former.is_some(), stuck.as_ref() == Some(key)));
             let rollout = Rollout { sets, stuck };
+
             let resized = rollout.resized(&survey.now);
             for (set, json) in &resized {
                 if self.decisions.action(set.key()).is_none_or(|action| action > DetailedAction::Delete) {
@@ -73,7 +88,10 @@ impl Planner<'_> {
                     self.decisions.set(set.key(), &set.name, DetailedAction::Overwrite.because(note));
                 }
             }
-            self.decisions.rollouts.extend((action.is_some() || !resized.is_empty()).then_some(rollout));
+
+            if action.is_some() || !resized.is_empty() {
+                self.decisions.rollouts.push(rollout);
+            }
         }
     }
 }

@@ -18,10 +18,12 @@ pub(super) fn needed_bytes(order: &UndoOrder, decisions: &Decisions, now: &Store
     if order.only_cancels {
         return 0;
     }
+
     // A version stores its key twice.
     let cost = |key: &[u8], value: &[u8]| put_cost(2 * key.len(), value.len());
     let writes = order.stages.values().flatten();
     let staged = writes.filter_map(|(_, write)| Some(cost(&write.key, write.value.as_ref()?)));
+
     let resized = decisions.rollouts.iter().flat_map(|rollout| &rollout.sets).map(|(key, _)| key);
     let edited = order.links.keys().chain(resized).filter_map(|key| decisions.written.get(key).or(now.get(key)));
     staged.chain(edited.map(|object| cost(object.key(), &object.version.value))).sum()
@@ -34,6 +36,7 @@ pub(super) fn check_room(tenant: &api::Tenant, needed_bytes: u64) -> Result<(), 
     if limit == 0 || needed_bytes == 0 || stored + needed_bytes < limit {
         return Ok(());
     }
+
     // With a third of this limit free, the cell drops no history.
     let advised_mib = ((stored + needed_bytes) / 2 * 3).div_ceil(1 << 20);
     let [needed, free] = [needed_bytes, limit.saturating_sub(stored)].map(output::bytes);

@@ -45,8 +45,9 @@ pub(super) fn is_container(name: &ObjectName) -> bool {
 
 /// Returns the keys that the Namespace and the CRD of an object have, if it has those.
 pub(super) fn container_keys(name: &ObjectName) -> impl Iterator<Item = Vec<u8>> {
-    let namespace = (!name.namespace.is_empty()).then(|| name.key_beside("namespaces", &name.namespace));
-    namespace.into_iter().chain(is_custom(name).then(|| name.key_beside(CRDS, &name.resource)))
+    let namespace = if name.namespace.is_empty() { None } else { Some(name.key_beside("namespaces", &name.namespace)) };
+    let crd = if is_custom(name) { Some(name.key_beside(CRDS, &name.resource)) } else { None };
+    namespace.into_iter().chain(crd)
 }
 
 pub(super) fn is_custom(name: &ObjectName) -> bool {
@@ -96,7 +97,9 @@ impl StoredObject {
 
     /// Returns about the memory that it takes. A small compressed value can have huge facts.
     pub(super) fn bytes(&self) -> usize {
-        let (facts, traits) = (self.facts(), self.traits());
+        let facts = self.facts();
+        let traits = self.traits();
+
         let of_facts = [&facts.api_version, &facts.uid, &facts.deleted_at, &facts.volume, &facts.claim_uid];
         let texts = (of_facts.into_iter())
             .chain([&facts.account_uid, &traits.namespace, &traits.hook_events, &traits.node])
@@ -150,42 +153,62 @@ impl StoredObject {
 
     /// Returns whether both are versions of one object, and not two objects of one name.
     pub(super) fn is_same_object(&self, other: &StoredObject) -> bool {
-        match self.is_readable() && other.is_readable() {
-            true => self.facts().uid == other.facts().uid,
-            false => self.version.create_revision == other.version.create_revision,
+        if self.is_readable() && other.is_readable() {
+            self.facts().uid == other.facts().uid
+        } else {
+            self.version.create_revision == other.version.create_revision
         }
     }
 
     /// Returns the key of the volume to which a claim is bound.
     pub(super) fn volume_key(&self) -> Option<Vec<u8>> {
         let is_bound = self.name.is("persistentvolumeclaims") && !self.facts().volume.is_empty();
-        is_bound.then(|| self.name.key_beside("persistentvolumes", &self.facts().volume))
+        if is_bound { Some(self.name.key_beside("persistentvolumes", &self.facts().volume)) } else { None }
     }
 
     /// Returns the key of the claim to which a volume is bound.
     pub(super) fn claim_key(&self) -> Option<Vec<u8>> {
-        let json = (self.name.is("persistentvolumes") && !self.facts().claim_uid.is_empty()).then(|| self.json())?;
-        let [namespace, name] = ["namespace", "name"].map(|field| json["spec"]["claimRef"][field].as_str());
-        Some(self.name.key_beside("persistentvolumeclaims", &format!("{}/{}", namespace?, name?)))
+        let is_bound = self.name.is("persistentvolumes") && !self.facts().claim_uid.is_empty();
+        if !is_bound {
+            return None;
+        }
+
+        let json = self.json();
+        let claim = &json["spec"]["claimRef"];
+        let namespace = claim["namespace"].as_str()?;
+        let name = claim["name"].as_str()?;
+        Some(self.name.key_beside("persistentvolumeclaims", &format!("{namespace}/{name}")))
     }
 
     /// Returns the key of the Node on which a pod runs.
     pub(super) fn node_key(&self) -> Option<Vec<u8>> {
-        (!self.traits().node.is_empty()).then(|| self.name.key_beside("nodes", &self.traits().node))
+        let node = &self.traits().node;
+        if node.is_empty() { None } else { Some(self.name.key_beside("nodes", node)) }
     }
 
     /// Returns the key of the Service whose Endpoints it is.
     pub(super) fn service_key(&self) -> Option<Vec<u8>> {
+        if !self.name.is("endpoints") {
+            return None;
+        }
+
         let ObjectName { namespace, name, .. } = &self.name;
-        self.name.is("endpoints").then(|| self.name.key_beside("services", &format!("{namespace}/{name}")))
+        Some(self.name.key_beside("services", &format!("{namespace}/{name}")))
     }
 }
 
 /// Returns texts of which each of these keys contains one.
 pub(in crate::past) fn key_parts(keys: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
+    if fit_in_request(keys) {
+        return keys.iter().cloned().collect();
+    }
+
     let folders = keys.iter().map(|key| folder_of(key).to_vec()).collect();
-    let fits = |parts: &&BTreeSet<Vec<u8>>| parts.iter().map(|part| part.len() + 1).sum::<usize>() <= KEY_PARTS_BYTES;
-    [keys, &folders].into_iter().find(fits).into_iter().flatten().cloned().collect()
+    if fit_in_request(&folders) { folders.into_iter().collect() } else { Vec::new() }
+}
+
+fn fit_in_request(parts: &BTreeSet<Vec<u8>>) -> bool {
+    parts.iter().map(|part| part.len() + 1).sum::<usize>() <= KEY_PARTS_BYTES
 }
 
 pub(super) fn folder_of(key: &[u8]) -> &[u8] {

@@ -55,6 +55,7 @@ pub(super) async fn read_keys(
     if keys.is_empty() {
         return Ok(StoredObjects::new());
     }
+
     let (all, _) = versions(reader, request(at, key_parts(keys)), &|key| keys.contains(key)).await?;
     described(all, &reader.layout)
 }
@@ -95,15 +96,20 @@ impl UndoSurvey {
             then: versions_without_values(reader, request(at, parts.clone())).await?,
             now: versions_without_values(reader, request(present, parts)).await?,
         };
+
         let layout = reader.layout.clone();
         for (text, term) in selection.excepted_terms() {
             if !index.keys().any(|key| term.has(key, &layout.name(key))) {
                 return Err(PastError::Absent(text));
             }
         }
-        let changed = index.keys().filter(|key| is_kubernetes && index.has_changed(key));
-        let mut changed: BTreeMap<_, _> = changed.map(|key| (key.clone(), layout.name(key))).collect();
-        changed.retain(|_, name| !name.is("events"));
+
+        let mut changed = BTreeMap::new();
+        if is_kubernetes {
+            changed =
+                index.keys().filter(|key| index.has_changed(key)).map(|key| (key.clone(), layout.name(key))).collect();
+            changed.retain(|_, name| !name.is("events"));
+        }
 
         let is_in_reach = reach(selection, &then);
         let mut keys: BTreeSet<_> =
@@ -115,11 +121,15 @@ impl UndoSurvey {
         let encryptions = read_encryptions(reader, &differing).await?;
         let (needed, folders) = needs(reader, &differing, &index);
         keys.extend(needed.into_iter().chain(then.keys().cloned()));
+
         let mut parts = key_parts(&keys.union(&folders).cloned().collect());
-        match selection.key_parts() {
-            own if own.is_empty() || parts.is_empty() => parts.clear(),
-            own => parts.extend(own),
+        let selected_parts = selection.key_parts();
+        if selected_parts.is_empty() || parts.is_empty() {
+            parts.clear();
+        } else {
+            parts.extend(selected_parts);
         }
+
         let is_wanted = |key: &[u8]| {
             keys.contains(key)
                 || folders.iter().any(|folder| key.starts_with(folder))
@@ -127,6 +137,7 @@ impl UndoSurvey {
         };
         let (now, revision) = versions(reader, request(present, parts), &is_wanted).await?;
         let now = described(now, &layout)?;
+
         let is_unchanged = |new: &&StoredObject| {
             index.then.get(new.key()).is_some_and(|old| old.revision == new.version.revision)
                 && !index.has_changed(new.key())
@@ -140,8 +151,12 @@ impl UndoSurvey {
         let is_followed = |old: &&StoredObject| {
             survey.is_taken(old.key()) || (is_container(&old.name) && changed.contains_key(old.key()))
         };
-        let followed = survey.then.values().filter(|old| is_kubernetes && !old.version.has_lease).filter(is_followed);
-        let followed = followed.map(|old| old.key().to_vec()).collect();
+        let mut followed = BTreeSet::new();
+        if is_kubernetes {
+            let lasting = survey.then.values().filter(|old| !old.version.has_lease);
+            followed = lasting.filter(is_followed).map(|old| old.key().to_vec()).collect();
+        }
+
         changed.retain(|key, _| !index.now.contains_key(key));
         let span = (at, PastMoment { seconds: 0, revision });
         survey.history = DeletionHistory::read(reader, span, changed, (&survey.then, &followed)).await?;
@@ -187,8 +202,10 @@ fn reach(selection: &ObjectSelection, selected: &StoredObjects) -> impl Fn(&Obje
     let names = || selected.values().map(|old| &old.name).filter(|name| name.prefix.is_some());
     let is_wide =
         names().any(|name| name.recorded_release().is_some() || (name.namespace.is_empty() && !name.is("namespaces")));
+
     let namespaces = names().map(|name| if name.is("namespaces") { &name.name } else { &name.namespace });
     let namespaces: HashSet<String> = namespaces.chain(&selection.namespaces).cloned().collect();
+
     move |name| match name.prefix {
         Some(_) => is_wide || name.namespace.is_empty() || namespaces.contains(&name.namespace),
         None => name.name.rsplit('/').nth(1).is_some_and(|folder| namespaces.contains(folder)),
@@ -201,7 +218,9 @@ fn needs(
     objects: &[&StoredObject],
     index: &KeyIndex,
 ) -> (BTreeSet<Vec<u8>>, BTreeSet<Vec<u8>>) {
-    let (mut keys, mut folders, mut owners) = (BTreeSet::new(), BTreeSet::new(), HashSet::new());
+    let mut keys = BTreeSet::new();
+    let mut folders = BTreeSet::new();
+    let mut owners = HashSet::new();
     for object @ StoredObject { name, .. } in objects {
         keys.extend(
             container_keys(name).chain(object.volume_key()).chain(object.claim_key()).chain(object.service_key()),
@@ -213,6 +232,7 @@ fn needs(
         let recorded_in = ALLOCATING.iter().filter(|(resource, _)| name.is(resource)).flat_map(|(_, all)| *all);
         folders.extend(recorded_in.map(|resource| name.key_beside(resource, "")));
     }
+
     let is_owner = |key: &&Vec<u8>| {
         let ObjectName { namespace, name, .. } = reader.layout.name(key);
         owners.contains(&(namespace, name))
@@ -223,22 +243,25 @@ fn needs(
 
 /// Reads how the present objects of the same resources are encrypted, and the Secrets.
 async fn read_encryptions(reader: &mut PastReader<'_>, objects: &[&StoredObject]) -> Result<Encryptions, PastError> {
-    let (mut folders, mut has_ids) = (BTreeSet::new(), false);
+    let mut folders = BTreeSet::new();
+    let mut has_ids = false;
     for StoredObject { name, version, .. } in objects {
-        let key = EncryptionKey::of(&version.value);
-        let folder = folder_of(&version.key);
-        let of_resource =
-            folder.strip_suffix(format!("{}/", name.namespace).as_bytes()).filter(|_| !name.namespace.is_empty());
-        folders.extend(name.prefix.as_ref().map(|_| of_resource.unwrap_or(folder).to_vec()));
-        folders.extend(key.as_ref().map(|_| b"/secrets/".to_vec()));
-        has_ids |= key.is_some_and(|key| key.id.is_some());
+        if name.prefix.is_some() {
+            folders.insert(resource_folder(name, &version.key).to_vec());
+        }
+        if let Some(key) = EncryptionKey::of(&version.value) {
+            folders.insert(b"/secrets/".to_vec());
+            has_ids |= key.id.is_some();
+        }
     }
+
     let mut by_key = HashMap::new();
     let mut take = |change: KeyChange| {
-        match change.is_deletion {
-            true => by_key.remove(&change.key),
-            false => by_key.insert(change.key, (EncryptionKey::of(&change.value), change.revision)),
-        };
+        if change.is_deletion {
+            by_key.remove(&change.key);
+        } else {
+            by_key.insert(change.key, (EncryptionKey::of(&change.value), change.revision));
+        }
         Ok(())
     };
     if !folders.is_empty() {
@@ -246,13 +269,23 @@ async fn read_encryptions(reader: &mut PastReader<'_>, objects: &[&StoredObject]
         let request = api::ChangesRequest { value_bytes_max, ..request(PastMoment::default(), key_parts(&folders)) };
         reader.scan(request, Values::Needed, &mut take).await?;
     }
+
     let mut encryptions = Encryptions::new();
     for (key, (encryption, revision)) in by_key {
-        let oldest =
-            encryptions.entry(reader.layout.name(&key).resource).or_default().entry(encryption).or_insert(revision);
+        let in_use = encryptions.entry(reader.layout.name(&key).resource).or_default();
+        let oldest = in_use.entry(encryption).or_insert(revision);
         *oldest = revision.min(*oldest);
     }
     Ok(encryptions)
+}
+
+/// Returns the folder that has an object's resource in all namespaces.
+fn resource_folder<'a>(name: &ObjectName, key: &'a [u8]) -> &'a [u8] {
+    let folder = folder_of(key);
+    if name.namespace.is_empty() {
+        return folder;
+    }
+    folder.strip_suffix(format!("{}/", name.namespace).as_bytes()).unwrap_or(folder)
 }
 
 /// Returns the keys of those of these objects whose allocation another object has now. It is for
@@ -267,9 +300,11 @@ pub(super) async fn outbid(
     if folders.is_empty() {
         return Ok(BTreeSet::new());
     }
+
     let (present, _) = versions(reader, request(PastMoment::default(), key_parts(&folders)), &|_| true).await?;
     let present = described(present, &reader.layout)?;
     let held: HashSet<_> = present.values().flat_map(|new| &new.traits().allocations).collect();
+
     let is_outbid = |object: &&&StoredObject| {
         !present.contains_key(object.key())
             && object.traits().allocations.iter().any(|allocation| held.contains(allocation))
@@ -284,7 +319,8 @@ pub(super) async fn deleted_since(
     mut keys: BTreeMap<Vec<u8>, ObjectName>,
     revision: i64,
 ) -> Result<Vec<ObjectName>, PastError> {
-    let (mut present, mut deleted) = (HashSet::new(), HashSet::new());
+    let mut present = HashSet::new();
+    let mut deleted = HashSet::new();
     let mut take = |change: KeyChange| {
         if change.revision > revision && keys.contains_key(&change.key) {
             let is_marked =
@@ -298,8 +334,10 @@ pub(super) async fn deleted_since(
         }
         Ok(())
     };
+
     let parts = key_parts(&keys.keys().cloned().collect());
     reader.scan(request(PastMoment::default(), parts), Values::Needed, &mut take).await?;
+
     keys.retain(|key, _| !present.contains(key) || deleted.contains(key));
     Ok(keys.into_values().collect())
 }

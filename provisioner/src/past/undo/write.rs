@@ -93,18 +93,9 @@ impl UndoPlan {
         options: UndoOptions,
     ) -> Result<Self, PastError> {
         let tenant = reader.present.as_ref().ok_or_else(|| CellsError::NoTenant(reader.name.clone()))?;
-        let (id, name, usage) = (tenant.id, &tenant.name, tenant.usage.clone().unwrap_or_default());
-        let quota = tenant.effective_limits.and_then(|limits| limits.stored_bytes).filter(|quota| *quota > 0);
-        if tenant.state() != api::State::Active {
-            let state = output::state(tenant.state());
-            return Err(PastError::Unwritable(format!(
-                "{name:?} is {state}: run tenurectl tenant resume {name} first"
-            )));
-        } else if usage.alarms.iter().any(|alarm| alarm == "NOSPACE")
-            || quota.is_some_and(|quota| usage.stored_bytes >= quota)
-        {
-            return Err(PastError::Unwritable(tenure_admin_api::out_of_space(name)));
-        }
+        require_writable(tenant)?;
+        let id = tenant.id;
+
         let mut survey = UndoSurvey::read(reader, &selection, to).await?;
         let mut earlier_revision = None;
         for _ in 0..UNINSTALL_WRITES_MAX {
@@ -112,17 +103,11 @@ impl UndoPlan {
             survey = UndoSurvey::read(reader, &selection, PastMoment { seconds: 0, revision }).await?;
             earlier_revision = Some(revision);
         }
+
         let decisions = plan(&survey, &selection, options)?;
         let order = order(&survey, &decisions);
-        let written = || decisions.written.values();
-        let may_be_emptied = written().any(|object| object.name.is("namespaces") && !object.is_readable());
-        let watch = if !order.only_cancels && written().any(|object| survey.is_in_emptied(&object.name)) {
-            PASS_WATCH
-        } else if order.only_cancels || may_be_emptied {
-            NAMESPACE_GRACE + SETTLE
-        } else {
-            SETTLE
-        };
+        let watch = watch_time(&survey, &decisions, &order);
+
         let needed_bytes = needed_bytes(&order, &decisions, &survey.now);
         let mut surveyed = survey.now;
         surveyed.retain(|key, _| decisions.written.contains_key(key));
@@ -175,42 +160,50 @@ impl UndoPlan {
     /// [`PastError`]. Some objects may be written then.
     pub async fn carry_out(self, reader: &mut PastReader<'_>) -> Result<UndoOutcome, PastError> {
         self.check_room(reader).await?;
-        let (mut outcome, mut revived, mut is_stopped) = (UndoOutcome::default(), BTreeMap::new(), false);
+
+        let mut outcome = UndoOutcome::default();
+        let mut revived = BTreeMap::new();
+        let mut is_stopped = false;
         let total: usize = self.order.stages.range(UndoStage::Objects(0)..).map(|(_, writes)| writes.len()).sum();
         let has_controllers = |revived: &BTreeMap<_, ObjectName>| revived.values().any(|name| name.prefix.is_some());
         for (stage, writes) in &self.order.stages {
             if *stage > UndoStage::Objects(0) && !is_stopped && has_controllers(&revived) {
                 sleep(SETTLE).await;
             }
+
             for batch in batches(writes) {
                 if is_stopped {
                     outcome.untried += batch.len();
                     continue;
                 }
+
                 let refused =
                     self.write_planned(reader, batch.iter().map(|(_, write)| write.clone()).collect()).await?;
                 for (name, write) in batch {
-                    let action = self.decisions.action(&write.key).filter(|_| *stage != UndoStage::Reserve);
+                    let action = if *stage == UndoStage::Reserve { None } else { self.decisions.action(&write.key) };
                     if refused.contains(&write.key) {
                         outcome.changed.push(name.clone());
                         is_stopped |= action.is_none_or(|action| action == DetailedAction::Restore);
                         continue;
-                    } else if action.is_some_and(|action| action <= DetailedAction::Restore) {
+                    }
+                    if action.is_some_and(|action| action <= DetailedAction::Restore) {
                         revived.insert(write.key.clone(), name.clone());
                     }
                     outcome.written += usize::from(action.is_some());
                 }
-                reader
-                    .progress
-                    .event(&reader.name, ProgressEvent::State(format!("write: {} of {total}", outcome.written)));
+
+                let state = format!("write: {} of {total}", outcome.written);
+                reader.progress.event(&reader.name, ProgressEvent::State(state));
             }
         }
+
         if self.order.only_cancels {
             let rest = DetailedAction::Restore..=DetailedAction::Delete;
             outcome.untried += self.details().filter(|planned| rest.contains(&planned.action)).count();
         } else if outcome.changed.is_empty() {
             self.resize(reader, &mut outcome).await?;
         }
+
         if is_stopped || !has_controllers(&revived) {
             return Ok(outcome);
         }
@@ -218,11 +211,13 @@ impl UndoPlan {
             sleep(SETTLE).await;
             outcome.changed.extend(self.link(reader).await?);
         }
+
         if self.watch > SETTLE {
             let state = format!("wait {} s for controllers that may still delete", self.watch.as_secs());
             reader.progress.event(&reader.name, ProgressEvent::State(state));
         }
         sleep(self.watch).await;
+
         if !self.order.only_cancels {
             // What has finished is cleaned up as a matter of course.
             revived.retain(|key, _| self.decisions.written.get(key).is_some_and(|object| !object.traits().is_finished));
@@ -236,6 +231,7 @@ impl UndoPlan {
         if writes.is_empty() {
             return Ok(BTreeSet::new());
         }
+
         let mut cell = reader.cells[0].clone();
         let request = api::WriteKeysRequest { tenant: reader.name.clone(), id: self.id, writes: writes.to_vec() };
         let done = retry!(cell.write_keys(request.clone()))?.done;
@@ -253,15 +249,18 @@ impl UndoPlan {
         let mut refused = outbid(reader, &objects).await?;
         writes.retain(|write| !refused.contains(&write.key));
         refused.append(&mut self.write(reader, &writes).await?);
+
         for _ in 1..ATTEMPTS {
             writes.retain(|write| refused.contains(&write.key) && self.surveyed.contains_key(&write.key));
-            let fresh =
-                read_keys(reader, &writes.iter().map(|write| write.key.clone()).collect(), PastMoment::default())
-                    .await?;
+            let keys = writes.iter().map(|write| write.key.clone()).collect();
+            let fresh = read_keys(reader, &keys, PastMoment::default()).await?;
+
             let again =
                 |write: &Write| with_fresh_status(write, self.surveyed.get(&write.key)?, fresh.get(&write.key)?);
             writes = writes.iter().filter_map(again).collect();
-            writes.iter().for_each(|write| _ = refused.remove(&write.key));
+            for write in &writes {
+                refused.remove(&write.key);
+            }
             refused.append(&mut self.write(reader, &writes).await?);
         }
         Ok(refused)
@@ -272,8 +271,12 @@ impl UndoPlan {
     async fn resize(&self, reader: &mut PastReader<'_>, outcome: &mut UndoOutcome) -> Result<(), PastError> {
         let rollouts = &self.decisions.rollouts;
         let keys: BTreeSet<_> = rollouts.iter().flat_map(|rollout| &rollout.sets).map(|(key, _)| key.clone()).collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+
         let mut written = BTreeSet::new();
-        for attempt in (0..=ATTEMPTS).filter(|_| !keys.is_empty()) {
+        for attempt in 0..=ATTEMPTS {
             sleep(SETTLE).await;
             let fresh = read_keys(reader, &keys, PastMoment::default()).await?;
             let resized: Vec<_> = rollouts.iter().flat_map(|rollout| rollout.resized(&fresh)).collect();
@@ -281,6 +284,7 @@ impl UndoPlan {
                 outcome.changed.extend(resized.into_iter().map(|(set, _)| set.name.clone()));
                 break;
             }
+
             let writes: Vec<_> = resized.iter().filter_map(|(set, json)| edit(set, json)).collect();
             for batch in batches(&writes) {
                 let batch: Vec<_> = batch.iter().map(|(_, write)| write.clone()).collect();
@@ -288,6 +292,7 @@ impl UndoPlan {
                 written.extend(batch.into_iter().map(|write| write.key).filter(|key| !refused.contains(key)));
             }
         }
+
         outcome.written += written.len();
         Ok(())
     }
@@ -296,8 +301,10 @@ impl UndoPlan {
     async fn link(&self, reader: &mut PastReader<'_>) -> Result<Vec<ObjectName>, PastError> {
         let mut pending: BTreeSet<_> = self.order.links.keys().cloned().collect();
         for _ in 0..ATTEMPTS {
-            let (fresh, mut writes) = (read_keys(reader, &pending, PastMoment::default()).await?, Vec::new());
+            let fresh = read_keys(reader, &pending, PastMoment::default()).await?;
             pending.clear();
+
+            let mut writes = Vec::new();
             for (key, object) in fresh {
                 // A controller may have adopted it.
                 let mut json = object.json();
@@ -308,6 +315,7 @@ impl UndoPlan {
                     None => _ = pending.insert(key),
                 }
             }
+
             for batch in batches(&writes) {
                 let batch: Vec<_> = batch.iter().map(|(_, write)| write.clone()).collect();
                 pending.append(&mut self.write(reader, &batch).await?);
@@ -317,9 +325,40 @@ impl UndoPlan {
     }
 }
 
+/// Refuses a tenant that is not active, or that is full.
+fn require_writable(tenant: &api::Tenant) -> Result<(), PastError> {
+    let name = &tenant.name;
+    if tenant.state() != api::State::Active {
+        let state = output::state(tenant.state());
+        return Err(PastError::Unwritable(format!("{name:?} is {state}: run tenurectl tenant resume {name} first")));
+    }
+
+    let usage = tenant.usage.clone().unwrap_or_default();
+    let quota = tenant.effective_limits.and_then(|limits| limits.stored_bytes).filter(|quota| *quota > 0);
+    let has_alarm = usage.alarms.iter().any(|alarm| alarm == "NOSPACE");
+    if has_alarm || quota.is_some_and(|quota| usage.stored_bytes >= quota) {
+        return Err(PastError::Unwritable(tenure_admin_api::out_of_space(name)));
+    }
+    Ok(())
+}
+
+/// Returns how long the written objects have to stay.
+fn watch_time(survey: &UndoSurvey, decisions: &Decisions, order: &UndoOrder) -> Duration {
+    let written = || decisions.written.values();
+    let may_be_emptied = written().any(|object| object.name.is("namespaces") && !object.is_readable());
+    if !order.only_cancels && written().any(|object| survey.is_in_emptied(&object.name)) {
+        PASS_WATCH
+    } else if order.only_cancels || may_be_emptied {
+        NAMESPACE_GRACE + SETTLE
+    } else {
+        SETTLE
+    }
+}
+
 /// Returns a write of other fields over this very version. `None`: it cannot be edited.
 fn edit(object: &StoredObject, json: &Value) -> Option<(ObjectName, Write)> {
-    let (key, value) = (object.key().to_vec(), Some(object.with_json(json)?.version.value));
+    let key = object.key().to_vec();
+    let value = Some(object.with_json(json)?.version.value);
     let guards = vec![Guard { key: key.clone(), revision: object.version.revision }];
     Some((object.name.clone(), Write { key, value, guards, is_strict: false }))
 }
@@ -340,16 +379,20 @@ fn batches(mut rest: &[(ObjectName, Write)]) -> impl Iterator<Item = &[(ObjectNa
 /// Returns a write that was made for the `surveyed` version of an object as one for the `fresh`
 /// version. `None`: they differ in more than their status.
 pub(super) fn with_fresh_status(write: &Write, surveyed: &StoredObject, fresh: &StoredObject) -> Option<Write> {
-    let (before, after) = (surveyed.whole_json()?, fresh.whole_json()?);
+    let before = surveyed.whole_json()?;
+    let after = fresh.whole_json()?;
     if has_other_content(&before, &after) || surveyed.has_other_unknown_fields(fresh) {
         return None;
     }
-    let (mut write, planned) = (write.clone(), surveyed.with_value(write.value.clone()?));
+
+    let planned = surveyed.with_value(write.value.clone()?);
     let mut json = planned.json();
     // A status that the plan has changed on purpose stays as it is planned.
     if json["status"] == before["status"] {
         set_field(&mut json, "/status", after.get("status").cloned());
     }
+
+    let mut write = write.clone();
     write.value = Some(planned.with_json(&json)?.version.value);
     write.guards.first_mut()?.revision = fresh.version.revision;
     Some(write)

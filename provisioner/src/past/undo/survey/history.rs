@@ -41,20 +41,22 @@ impl DeletionHistory {
         gone: BTreeMap<Vec<u8>, ObjectName>,
         (then, followed): (&StoredObjects, &BTreeSet<Vec<u8>>),
     ) -> Result<Self, PastError> {
-        let (mut history, present) = (DeletionHistory::default(), reader.cells[0].status.now_ms / 1_000);
-        history.deletions.extend(
-            gone.into_iter()
-                .map(|(key, name)| (key, Deletion { name, revision: None, seconds: present, removed_seconds: None })),
-        );
+        let mut history = DeletionHistory::default();
+        let present = reader.cells[0].status.now_ms / 1_000;
+        for (key, name) in gone {
+            history.deletions.insert(key, Deletion { name, revision: None, seconds: present, removed_seconds: None });
+        }
         if followed.is_empty() {
             return Ok(history);
         }
+
         let mut take = |change: KeyChange| {
             let seconds = if change.seconds == 0 { present } else { change.seconds };
-            let old = then.get(&change.key).filter(|_| followed.contains(&change.key));
+            let old = if followed.contains(&change.key) { then.get(&change.key) } else { None };
             history.add(old, KeyChange { seconds, ..change });
             if history.bytes > STATE_BYTES_MAX { Err(PastError::TooMany("512 MiB")) } else { Ok(()) }
         };
+
         let request = api::ChangesRequest {
             from: Some(from),
             to: Some(to),
@@ -73,35 +75,44 @@ impl DeletionHistory {
 
     /// Takes the next change of a key. `old` is its object of the moment, if that is followed.
     pub(in crate::past::undo) fn add(&mut self, old: Option<&StoredObject>, change: KeyChange) {
-        let (revision, seconds) = (Some(change.revision), change.seconds);
+        let revision = Some(change.revision);
+        let seconds = change.seconds;
         let Some(old) = old else {
-            let unseen = self.deletions.get_mut(&change.key).filter(|deletion| deletion.revision.is_none());
-            if let Some(deletion) = unseen.filter(|_| change.is_deletion) {
-                (deletion.revision, deletion.seconds) = (revision, seconds);
+            if change.is_deletion
+                && let Some(deletion) = self.deletions.get_mut(&change.key)
+                && deletion.revision.is_none()
+            {
+                deletion.revision = revision;
+                deletion.seconds = seconds;
             }
             return;
         };
-        let (key, object) = (change.key.clone(), StoredObject::new(old.name.clone(), change));
+
+        let key = change.key.clone();
+        let object = StoredObject::new(old.name.clone(), change);
         if object.version.is_deletion || object.is_terminating() {
             if is_container(&old.name) || old.name.is("nodes") {
                 self.emptied.insert(key.clone());
             }
             if self.deletions.get(&key).is_none_or(|deletion| deletion.revision.is_none()) {
-                self.deletions
-                    .insert(key.clone(), Deletion { name: object.name, revision, seconds, removed_seconds: None });
+                let deletion = Deletion { name: object.name, revision, seconds, removed_seconds: None };
+                self.deletions.insert(key.clone(), deletion);
             }
-            if let Some(deletion) = self.deletions.get_mut(&key).filter(|_| object.version.is_deletion) {
+            if object.version.is_deletion
+                && let Some(deletion) = self.deletions.get_mut(&key)
+            {
                 deletion.removed_seconds.get_or_insert(seconds);
             }
             return;
         }
+
         self.emptied.remove(&key);
         // What controllers report while a namespace or a Node is emptied is a part of the mistake,
         // but a success has happened all the same.
         let last = self.last_versions.get(&key).unwrap_or(old);
-        let is_damage =
-            container_keys(&old.name).chain(object.node_key()).any(|container| self.emptied.contains(&container))
-                && object.traits().successes <= last.traits().successes;
+        let mut containers = container_keys(&old.name).chain(object.node_key());
+        let is_in_emptied = containers.any(|container| self.emptied.contains(&container));
+        let is_damage = is_in_emptied && object.traits().successes <= last.traits().successes;
         if old.is_same_object(&object) && !is_damage {
             self.bytes += object.bytes();
             self.bytes -= self.last_versions.insert(key, object).map_or(0, |earlier| earlier.bytes());
