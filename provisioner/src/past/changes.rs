@@ -129,14 +129,17 @@ impl Annotator {
                 return ValueNote { is_encrypted: matches!(why, Undecoded::Encrypted(_)), ..ValueNote::default() };
             }
         };
+
         let is_marked = !ObjectFacts::of(&object).deleted_at.is_empty();
         let (seconds, names) = object.last_managers().unwrap_or_default();
         let mut managers: Vec<String> = names.iter().take(MANAGERS_MAX).map(|name| shortened(name)).collect();
+
         if self.last.len() == REMEMBERED_MAX {
             self.last.clear();
         }
         let hashes = managers.iter().map(|name| self.hasher.hash_one(name)).collect();
         self.last.insert(key, LastVersion { is_marked, seconds, managers: hashes });
+
         let sets_fields = is_marked == before.is_marked && seconds >= change.seconds - MANAGER_SECONDS_MAX;
         let is_new = |name: &String| {
             seconds > before.seconds
@@ -165,6 +168,12 @@ fn second(seconds: i64) -> PastMoment {
     PastMoment { seconds, revision: 0 }
 }
 
+/// Returns the first second from `at` on that one of the spans has, unless it is after `to`.
+fn next_known_second(spans: &[(i64, i64)], at: i64, to: PastMoment) -> Option<i64> {
+    let found = spans.iter().find(|(_, until)| *until >= at).map(|(from, _)| at.max(*from));
+    found.filter(|found| to.seconds == 0 || *found <= to.seconds)
+}
+
 /// Reads the changes after `from`, or after the tenant's last compaction if that is the default.
 /// It goes on behind gaps, restores and moves.
 ///
@@ -175,42 +184,58 @@ pub async fn log(
     selection: &ObjectSelection,
     (mut from, to): (PastMoment, PastMoment),
 ) -> Result<ChangeLog, PastError> {
-    let (mut spool, mut begins_seconds, mut gaps, mut has_plain_keys) = (ChangeSpool::new(), None, Vec::new(), false);
+    let mut spool = ChangeSpool::new();
+    let mut begins_seconds = None;
+    let mut gaps = Vec::new();
+
     let spans = if from.seconds == 0 { Vec::new() } else { reader.spans_with(from.seconds).await? };
-    let next = |spans: &[(i64, i64)], at: i64| {
-        let found = spans.iter().find(|(_, until)| *until >= at).map(|(from, _)| at.max(*from));
-        found.filter(|found| to.seconds == 0 || *found <= to.seconds)
-    };
-    if let Some(first) = next(&spans, from.seconds).filter(|at| *at > from.seconds) {
+    if let Some(first) = next_known_second(&spans, from.seconds, to)
+        && first > from.seconds
+    {
         let created = reader.present.as_ref().map_or(first, |tenant| tenant.created_at_ms / 1_000);
-        match created + FIRST_COPY_SECONDS < first || spans.iter().any(|(_, until)| *until < from.seconds) {
-            true => gaps.push((from.seconds.max(created.min(first - 1)), first)),
-            false => begins_seconds = Some(first),
+        let is_first_copy_late = created + FIRST_COPY_SECONDS < first;
+        let has_earlier_span = spans.iter().any(|(_, until)| *until < from.seconds);
+        if is_first_copy_late || has_earlier_span {
+            gaps.push((from.seconds.max(created.min(first - 1)), first));
+        } else {
+            begins_seconds = Some(first);
         }
         from = second(first);
     }
+
     let mut annotator = Annotator::default();
+    let mut has_plain_keys = false;
     let mut take = |mut change: KeyChange| {
         has_plain_keys |= is_plain(&change.key);
         change.value = annotator.note(&change).encode_to_vec();
         Ok(spool.add(&change)?)
     };
+
     let mut before: Option<(i64, i64)> = None;
     loop {
         let request = api::ChangesRequest { with_times: true, ..request_for(selection, Some(from), to) };
         let end = reader.scan(request, Values::IfAllowed, &mut take).await?;
-        gaps.extend(before.filter(|(_, revision)| *revision != end.from_revision).map(|(cut, _)| (cut, from.seconds)));
+        if let Some((cut_seconds, cut_revision)) = before
+            && cut_revision != end.from_revision
+        {
+            gaps.push((cut_seconds, from.seconds));
+        }
         if end.cut_seconds == 0 {
             break;
         }
-        let Some(at) = next(&reader.spans().await?, end.cut_seconds + 1) else {
+
+        let Some(at) = next_known_second(&reader.spans().await?, end.cut_seconds + 1, to) else {
             // A deleted tenant has no later changes.
             let until = if to.seconds == 0 { reader.cells[0].status.now_ms / 1_000 } else { to.seconds };
-            gaps.extend(reader.present.as_ref().map(|_| (end.cut_seconds, until)));
+            if reader.present.is_some() {
+                gaps.push((end.cut_seconds, until));
+            }
             break;
         };
-        (before, from) = (Some((end.cut_seconds, end.revision)), second(at));
+        before = Some((end.cut_seconds, end.revision));
+        from = second(at);
     }
+
     if has_plain_keys || reader.present.is_some() {
         reader.find_layout(selection, from).await?;
     }
@@ -243,43 +268,65 @@ impl ChangeLog {
         selection: &ObjectSelection,
     ) -> Result<impl Iterator<Item = Result<DetailedChange, PastError>>, PastError> {
         let layout = self.layout;
-        let describe = move |mut change: KeyChange| {
-            let object = layout.name(&change.key);
-            let note = ValueNote::decode(&std::mem::take(&mut change.value)[..]).unwrap_or_default();
-            let (event, may_delete) = match (change.is_deletion, change.create_revision == change.revision) {
-                (true, _) => (ObjectEvent::Deleted, true),
-                _ if note.is_marked => (ObjectEvent::Terminating, !note.was_marked),
-                (false, true) => (ObjectEvent::Created, false),
-                (false, false) => {
-                    (ObjectEvent::Changed, note.is_encrypted && (object.is("namespaces") || object.is(CRDS)))
-                }
-            };
-            let is_selected = selection.has(&change.key, &object);
-            let summary = ObjectChange { event, object, change, may_delete };
-            is_selected.then_some(DetailedChange { summary, managers: note.managers, fields: None })
-        };
+        let describe = move |change| describe_logged(change, &layout, selection);
         Ok(self.spool.read()?.filter_map(move |change| change.map(&describe).map_err(PastError::from).transpose()))
     }
+}
+
+/// Describes a change whose value is a [`ValueNote`], if its object is selected.
+fn describe_logged(mut change: KeyChange, layout: &KeyLayout, selection: &ObjectSelection) -> Option<DetailedChange> {
+    let object = layout.name(&change.key);
+    if !selection.has(&change.key, &object) {
+        return None;
+    }
+
+    let note = ValueNote::decode(&std::mem::take(&mut change.value)[..]).unwrap_or_default();
+    let (event, may_delete) = if change.is_deletion {
+        (ObjectEvent::Deleted, true)
+    } else if note.is_marked {
+        (ObjectEvent::Terminating, !note.was_marked)
+    } else if change.create_revision == change.revision {
+        (ObjectEvent::Created, false)
+    } else {
+        (ObjectEvent::Changed, note.is_encrypted && (object.is("namespaces") || object.is(CRDS)))
+    };
+
+    let summary = ObjectChange { event, object, change, may_delete };
+    Some(DetailedChange { summary, managers: note.managers, fields: None })
 }
 
 /// The keys that differ between two moments, or may.
 #[derive(Default)]
 struct Comparison {
-    /// For each key: whether it existed at first, whether it was created anew, and its last change.
-    keys: BTreeMap<Vec<u8>, (bool, bool, KeyChange)>,
+    keys: BTreeMap<Vec<u8>, ComparedKey>,
     bytes: usize,
+}
+
+struct ComparedKey {
+    /// It existed at first.
+    existed: bool,
+    /// It was created anew.
+    is_new: bool,
+    last: KeyChange,
 }
 
 impl Comparison {
     fn add(&mut self, mut change: KeyChange, existed: bool) -> Result<(), PastError> {
         let key = std::mem::take(&mut change.key);
-        let (cost, known) = (key.len() + 192, self.keys.remove(&key));
-        self.bytes -= known.as_ref().map_or(0, |_| cost);
-        let (existed, is_new) = known.map_or((existed, false), |(existed, is_new, _)| (existed, is_new));
+        let cost = key.len() + 192;
+
+        let known = self.keys.remove(&key);
+        if known.is_some() {
+            self.bytes -= cost;
+        }
+
+        let existed = known.as_ref().map_or(existed, |known| known.existed);
+        let is_new = known.is_some_and(|known| known.is_new) || change.create_revision == change.revision;
         if existed || !change.is_deletion {
             self.bytes += cost;
-            self.keys.insert(key, (existed, is_new || change.create_revision == change.revision, change));
+            self.keys.insert(key, ComparedKey { existed, is_new, last: change });
         }
+
         if self.bytes > COMPARED_BYTES_MAX { Err(PastError::TooMany("two million objects")) } else { Ok(()) }
     }
 }
@@ -300,41 +347,61 @@ pub async fn diff(
         let existed = change.create_revision != change.revision;
         all.add(change, existed)
     };
-    if reader.scan(request, Values::None, &mut take).await?.cut_seconds != 0 {
-        let [mut old, mut new] = [Comparison::default(), Comparison::default()];
+    let is_cut = reader.scan(request, Values::None, &mut take).await?.cut_seconds != 0;
+
+    if is_cut {
+        let mut old = Comparison::default();
+        let mut new = Comparison::default();
         for (state, at) in [(&mut old, from), (&mut new, to)] {
             reader.scan(request_for(selection, None, at), Values::None, &mut |change| state.add(change, false)).await?;
         }
-        new.keys.retain(|key, (existed, is_new, change)| {
-            let before = old.keys.remove(key);
-            *existed = before.is_some();
-            *is_new = before.as_ref().is_some_and(|(.., first)| first.create_revision != change.create_revision);
-            before.is_none_or(|(.., of)| (of.revision, of.bytes) != (change.revision, change.bytes))
-        });
-        let deletion = KeyChange { is_deletion: true, ..KeyChange::default() };
-        all.keys = old.keys.into_keys().map(|key| (key, (true, false, deletion.clone()))).chain(new.keys).collect();
+        all.keys = differing_keys(old, new);
     }
+
     if all.keys.keys().any(|key| is_plain(key)) || reader.present.is_some() {
         reader.find_layout(selection, from).await?;
     }
-    let describe = |(key, (existed, is_new, change)): (Vec<u8>, (bool, bool, KeyChange))| {
-        let event = match (existed, is_new) {
-            _ if change.is_deletion => ObjectEvent::Deleted,
-            (false, _) => ObjectEvent::Created,
-            (true, true) => ObjectEvent::Recreated,
-            (true, false) => ObjectEvent::Changed,
-        };
-        let object = reader.layout.name(&key);
-        selection.has(&key, &object).then_some(ObjectChange {
-            event,
-            object,
-            may_delete: change.is_deletion,
-            change: KeyChange { key, ..change },
-        })
-    };
+
+    let describe = |(key, compared)| describe_compared(key, compared, &reader.layout, selection);
     let mut changes: Vec<ObjectChange> = all.keys.into_iter().filter_map(describe).collect();
     changes.sort_unstable_by(|one, other| one.object.cmp(&other.object));
     Ok(changes)
+}
+
+/// Returns the keys in which two whole states differ.
+fn differing_keys(mut old: Comparison, mut new: Comparison) -> BTreeMap<Vec<u8>, ComparedKey> {
+    new.keys.retain(|key, ComparedKey { existed, is_new, last }| {
+        let first = old.keys.remove(key).map(|before| before.last);
+        *existed = first.is_some();
+        *is_new = first.as_ref().is_some_and(|first| first.create_revision != last.create_revision);
+        first.is_none_or(|first| (first.revision, first.bytes) != (last.revision, last.bytes))
+    });
+
+    let deletion = KeyChange { is_deletion: true, ..KeyChange::default() };
+    let deleted =
+        old.keys.into_keys().map(|key| (key, ComparedKey { existed: true, is_new: false, last: deletion.clone() }));
+    deleted.chain(new.keys).collect()
+}
+
+/// Describes a key that differs, if its object is selected.
+fn describe_compared(
+    key: Vec<u8>,
+    ComparedKey { existed, is_new, last }: ComparedKey,
+    layout: &KeyLayout,
+    selection: &ObjectSelection,
+) -> Option<ObjectChange> {
+    let object = layout.name(&key);
+    if !selection.has(&key, &object) {
+        return None;
+    }
+
+    let event = match (existed, is_new) {
+        _ if last.is_deletion => ObjectEvent::Deleted,
+        (false, _) => ObjectEvent::Created,
+        (true, true) => ObjectEvent::Recreated,
+        (true, false) => ObjectEvent::Changed,
+    };
+    Some(ObjectChange { event, object, may_delete: last.is_deletion, change: KeyChange { key, ..last } })
 }
 
 /// Adds the fields that differ to the result of [`diff`]. It reads the values of both moments.
@@ -356,23 +423,30 @@ pub async fn add_fields(
         1..=NAMED_BYTES_MAX => keys.iter().cloned().collect(),
         _ => selection.key_parts(),
     };
+
     let request = |at| api::ChangesRequest { to: Some(at), key_parts: key_parts.clone(), ..Default::default() };
     let (mut old, _) = state::versions(reader, request(from), &|key| keys.contains(key)).await?;
     let (mut new, _) = state::versions(reader, request(to), &|key| keys.contains(key)).await?;
+
     let mut bytes = 0;
     for row in changes.iter_mut().filter(|row| has_both(row)) {
         let key = &row.summary.change.key;
         let versions = old.remove(key).zip(new.remove(key)).ok_or(FieldsUnknown::Deleted);
         let fields = versions.and_then(|(old, new)| changed_fields(&old.value, &new.value, shows_secrets));
-        let length =
-            |field: &FieldChange| field.path.len() + field.before.to_string().len() + field.after.to_string().len();
-        bytes += fields.iter().flatten().map(length).sum::<usize>();
+
+        if let Ok(fields) = &fields {
+            bytes += fields.iter().map(text_bytes).sum::<usize>();
+        }
         if bytes > FIELD_BYTES_MAX {
             return Err(PastError::TooMany("32 MiB of changed fields"));
         }
         row.fields = Some(fields);
     }
     Ok(())
+}
+
+fn text_bytes(field: &FieldChange) -> usize {
+    field.path.len() + field.before.to_string().len() + field.after.to_string().len()
 }
 
 fn changed_fields(old: &[u8], new: &[u8], shows_secrets: bool) -> Result<Vec<FieldChange>, FieldsUnknown> {

@@ -44,6 +44,7 @@ pub async fn traces(reader: &mut PastReader<'_>) -> Result<ClientTraces, PastErr
     };
     let request = api::ChangesRequest { to: Some(PastMoment::default()), key_parts, ..Default::default() };
     reader.scan(request, Values::None, &mut take).await?;
+
     Ok(ClientTraces { is_kubernetes: !reader.layout.is_empty(), has_compaction_key })
 }
 
@@ -56,21 +57,24 @@ pub async fn deleted_after(
     reader: &mut PastReader<'_>,
     revision: i64,
 ) -> Result<BTreeMap<Vec<u8>, ObjectName>, PastError> {
-    let (restored, layout) = (Some(PastMoment { seconds: 0, revision }), reader.layout.clone());
-    let (mut deleted, mut lost) = (BTreeSet::new(), BTreeMap::new());
+    let restored = Some(PastMoment { seconds: 0, revision });
+    let layout = reader.layout.clone();
+
+    let mut deleted = BTreeSet::new();
     let mut take = |change: KeyChange| {
         let name = layout.name(&change.key);
-        let is_marked =
-            || KubeObject::decode(&change.value).is_ok_and(|object| !ObjectFacts::of(&object).deleted_at.is_empty());
-        if name.prefix.is_some() && !PASSING.contains(&&name.resource[..]) && (change.is_deletion || is_marked()) {
+        let is_lasting_object = name.prefix.is_some() && !PASSING.contains(&&name.resource[..]);
+        if is_lasting_object && (change.is_deletion || is_marked_for_deletion(&change)) {
             deleted.insert(change.key);
         }
         Ok(())
     };
     reader.scan(api::ChangesRequest { from: restored, ..Default::default() }, Values::Needed, &mut take).await?;
     if deleted.is_empty() {
-        return Ok(lost);
+        return Ok(BTreeMap::new());
     }
+
+    let mut lost = BTreeMap::new();
     let mut take = |version: KeyChange| {
         let name = layout.name(&version.key);
         lost.remove(&version.key);
@@ -82,6 +86,10 @@ pub async fn deleted_after(
     let request = api::ChangesRequest { to: restored, key_parts: key_parts(&deleted), ..Default::default() };
     reader.scan(request, Values::Needed, &mut take).await?;
     Ok(lost)
+}
+
+fn is_marked_for_deletion(version: &KeyChange) -> bool {
+    KubeObject::decode(&version.value).is_ok_and(|object| !ObjectFacts::of(&object).deleted_at.is_empty())
 }
 
 fn ends_by_itself(name: &ObjectName, version: &KeyChange) -> bool {

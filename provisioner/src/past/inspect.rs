@@ -110,11 +110,8 @@ impl DetailedInspection {
         if change.revision > self.summary.compact_revision && change.revision <= self.summary.revision {
             let author =
                 if change.is_deletion { "(deletions)".to_string() } else { writers.author(&change.key, value) };
-            count(
-                &mut self.writers,
-                &author,
-                &StoredSizes { writes: 1, history_bytes: change.bytes, ..Default::default() },
-            );
+            let write = StoredSizes { writes: 1, history_bytes: change.bytes, ..Default::default() };
+            count(&mut self.writers, &author, &write);
         }
     }
 
@@ -145,40 +142,28 @@ impl Tally {
     /// ranking.
     fn sum(
         self,
-        DetailedInspection { summary: all, most_history, busiest, heartbeats, control_planes, .. }: &mut DetailedInspection,
+        inspection: &mut DetailedInspection,
         layout: &KeyLayout,
         selection: &ObjectSelection,
         ranks: usize,
     ) -> Result<(), PastError> {
+        let DetailedInspection { summary: all, most_history, busiest, heartbeats, control_planes, .. } = inspection;
         for spool in self.spools {
-            let mut keys = HashMap::<Vec<u8>, StoredSizes>::new();
-            for change in spool.read()? {
-                let KeyChange { key, revision, is_deletion, bytes, .. } = change?;
-                let (sizes, is_kept) = (keys.entry(key).or_default(), revision > all.compact_revision);
-                if is_kept {
-                    sizes.history_bytes += sizes.live_bytes + if is_deletion { bytes } else { 0 };
-                    sizes.writes += 1;
-                } else if is_deletion && revision == all.compact_revision {
-                    sizes.history_bytes += bytes;
-                }
-                (sizes.objects, sizes.live_bytes) = if is_deletion { (0, 0) } else { (1, bytes) };
-            }
+            let keys = sizes_by_key(spool, all.compact_revision)?;
             for (key, sizes) in keys.into_iter().filter(|(_, sizes)| sizes.bytes() > 0) {
                 let object = layout.name(&key);
                 if !selection.has(&key, &object) {
                     continue;
                 }
+
                 all.total.add(&sizes);
                 count(&mut all.resources, &object.resource, &sizes);
                 count(&mut all.namespaces, &object.namespace, &sizes);
-                count(
-                    control_planes,
-                    &object.prefix.as_ref().map_or(String::new(), |prefix| format!("{prefix}/")),
-                    &sizes,
-                );
+                let control_plane = object.prefix.as_ref().map_or(String::new(), |prefix| format!("{prefix}/"));
+                count(control_planes, &control_plane, &sizes);
+
                 let ranked = RankedObject { key, object, sizes, managers: None };
                 rank(&mut all.largest, ranks, &ranked, |of| of.live_bytes);
-                let rewrites = |sizes: &StoredSizes| sizes.writes.saturating_sub(1);
                 rank(&mut all.most_written, ranks, &ranked, rewrites);
                 if HEARTBEATS.iter().any(|resource| ranked.object.is(resource)) {
                     rank(heartbeats, ranks, &ranked, rewrites);
@@ -192,12 +177,39 @@ impl Tally {
     }
 }
 
+/// Adds up the changes of one spool, without those that the compaction removes.
+fn sizes_by_key(spool: ChangeSpool, compact_revision: i64) -> Result<HashMap<Vec<u8>, StoredSizes>, PastError> {
+    let mut keys = HashMap::<Vec<u8>, StoredSizes>::new();
+    for change in spool.read()? {
+        let KeyChange { key, revision, is_deletion, bytes, .. } = change?;
+        let sizes = keys.entry(key).or_default();
+
+        let is_kept = revision > compact_revision;
+        if is_kept {
+            sizes.history_bytes += sizes.live_bytes + if is_deletion { bytes } else { 0 };
+            sizes.writes += 1;
+        } else if is_deletion && revision == compact_revision {
+            sizes.history_bytes += bytes;
+        }
+
+        sizes.objects = if is_deletion { 0 } else { 1 };
+        sizes.live_bytes = if is_deletion { 0 } else { bytes };
+    }
+    Ok(keys)
+}
+
+fn rewrites(sizes: &StoredSizes) -> u64 {
+    sizes.writes.saturating_sub(1)
+}
+
 fn count(groups: &mut BTreeMap<String, StoredSizes>, name: &str, sizes: &StoredSizes) {
     if let Some(group) = groups.get_mut(name) {
         return group.add(sizes);
     }
+
     let has_room = groups.len() < GROUPS_MAX && name.len() <= GROUP_BYTES_MAX;
-    groups.entry(if has_room { name } else { OTHERS }.to_string()).or_default().add(sizes);
+    let name = if has_room { name } else { OTHERS };
+    groups.entry(name.to_string()).or_default().add(sizes);
 }
 
 /// Keeps the objects with the highest figure above 0, and among equal ones the lowest keys.
@@ -219,7 +231,11 @@ impl Managers {
     }
 
     fn note(&mut self, key: &[u8], value: &[u8]) {
-        let Some(known) = self.0.get_mut(key).filter(|_| !value.is_empty()) else { return };
+        if value.is_empty() {
+            return;
+        }
+        let Some(known) = self.0.get_mut(key) else { return };
+
         let earlier = known.take().and_then(Result::ok).unwrap_or_default();
         *known = Some(KubeObject::decode(value).map(|object| {
             let mut seen = HashSet::new();
@@ -229,7 +245,9 @@ impl Managers {
     }
 
     fn add_to(&self, all: &mut DetailedInspection) {
-        all.written().for_each(|ranked| ranked.managers = self.0.get(&ranked.key).cloned().flatten());
+        for ranked in all.written() {
+            ranked.managers = self.0.get(&ranked.key).cloned().flatten();
+        }
     }
 }
 
@@ -260,8 +278,10 @@ pub async fn details_of_tenant(
     let mut tally = Tally::new();
     let end = reader.scan(request_for(selection, None, at), Values::None, &mut |change| tally.add(&change)).await?;
     reader.check_layout(selection)?;
+
     let mut all = DetailedInspection::at(end.revision, end.compact_revision);
     tally.sum(&mut all, &reader.layout, selection, ranks)?;
+
     let mut managers = Managers::of(&mut all);
     if !managers.0.is_empty() {
         let request =
@@ -289,8 +309,11 @@ pub async fn add_writers(
     all: &mut DetailedInspection,
 ) -> Result<(), PastError> {
     // Only the cell that serves the tenant can begin at its last compaction.
-    let from = Some(at).filter(|at| *at == PastMoment::default() && reader.present.is_some());
-    let (layout, mut writers) = (reader.layout.clone(), Writers::default());
+    let is_served_now = at == PastMoment::default() && reader.present.is_some();
+    let from = if is_served_now { Some(at) } else { None };
+
+    let layout = reader.layout.clone();
+    let mut writers = Writers::default();
     let mut take = |change: KeyChange| {
         if selection.has(&change.key, &layout.name(&change.key)) {
             all.count_write(&mut writers, &change, &change.value);
@@ -323,13 +346,17 @@ pub fn details_of_file(
     ranks: usize,
     progress: &dyn Fn(u64),
 ) -> Result<DetailedInspection, PastError> {
-    let (mut tally, mut layout, info) = (Tally::new(), KeyLayout::default(), file.info());
+    let mut tally = Tally::new();
+    let mut layout = KeyLayout::default();
+    let info = file.info();
     scan_file(file, progress, |change, _| {
         layout.learn(&change.key);
         tally.add(&change)
     })?;
+
     let mut all = DetailedInspection::at(info.revision, info.compact_revision);
     tally.sum(&mut all, &layout, selection, ranks)?;
+
     let mut managers = Managers::of(&mut all);
     let mut writers = Writers::default();
     scan_file(file, progress, |change, value| {
@@ -339,6 +366,7 @@ pub fn details_of_file(
         }
         Ok(())
     })?;
+
     managers.add_to(&mut all);
     all.file_bytes = Some((info.bytes, file.free_bytes()?));
     Ok(all)

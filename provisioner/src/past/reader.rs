@@ -43,13 +43,22 @@ pub(super) fn request_for(
     from: Option<PastMoment>,
     to: PastMoment,
 ) -> api::ChangesRequest {
-    let (value_key_parts, mut key_parts) = (selection.key_parts(), selection.key_parts());
+    let value_key_parts = selection.key_parts();
+
+    let mut key_parts = selection.key_parts();
     if !key_parts.is_empty() {
-        key_parts.extend(selection.needs_layout().then(|| WORKSPACE_MARKER.into()));
-        key_parts
-            .extend(PREFIX_MARKERS.iter().take(if from.is_some() { usize::MAX } else { 1 }).map(|of| (*of).into()));
+        if selection.needs_layout() {
+            key_parts.push(WORKSPACE_MARKER.into());
+        }
+        let markers = if from.is_some() { &PREFIX_MARKERS[..] } else { &PREFIX_MARKERS[..1] };
+        key_parts.extend(markers.iter().map(|marker| (*marker).into()));
     }
+
     api::ChangesRequest { from, to: Some(to), key_parts, value_key_parts, ..Default::default() }
+}
+
+fn code_of(error: &CellsError) -> Option<Code> {
+    error.status().map(Status::code)
 }
 
 /// Passes the changes of a file to `take`, each with its value beside it. It blocks, and calls
@@ -62,11 +71,18 @@ pub(super) fn scan_file(
     for piece in file.pieces(Revision::default()) {
         let piece = piece?;
         progress(piece.stored_bytes() as u64);
+
         for change in &piece.changes {
-            let (revision, is_deletion) = (change.at.main, change.is_tombstone);
+            let revision = change.at.main;
             let fields = change.fields().ok_or(RestoreError::Change(revision))?;
-            let (key, bytes) = (fields.key.to_vec(), change.size_bytes(fields.key));
-            take(KeyChange { key, revision, is_deletion, bytes, ..KeyChange::default() }, fields.value)?;
+            let summary = KeyChange {
+                key: fields.key.to_vec(),
+                revision,
+                is_deletion: change.is_tombstone,
+                bytes: change.size_bytes(fields.key),
+                ..KeyChange::default()
+            };
+            take(summary, fields.value)?;
         }
     }
     Ok(())
@@ -98,6 +114,7 @@ impl<'a> PastReader<'a> {
             Err(CellsError::NoTenant(_)) => None,
             Err(error) => return Err(error),
         };
+
         let cells = cells.into_iter().map(CellClient::from).collect();
         Ok(PastReader {
             name: name.to_string(),
@@ -127,7 +144,8 @@ impl<'a> PastReader<'a> {
     ) -> Result<End, PastError> {
         self.progress.step(&self.name, Step::Read).await;
         let request = api::ChangesRequest { tenant: self.name.clone(), uid: self.uid(), ..request };
-        let is_busy = |error: &CellsError| error.status().map(Status::code) == Some(Code::ResourceExhausted);
+
+        let is_busy = |error: &CellsError| code_of(error) == Some(Code::ResourceExhausted);
         let deadline = Instant::now() + TURN_WAIT;
         let (at, mut messages) = loop {
             match self.begin(request.clone(), values).await {
@@ -136,16 +154,19 @@ impl<'a> PastReader<'a> {
                 Ok(begun) => break begun,
             }
         };
+
         loop {
             let lost = || Status::unavailable("the connection to the cell was lost: give the command again");
             let message = messages.message().await.and_then(|message| message.ok_or_else(lost));
             let message = message.map_err(|status| self.cells[at].cell.call_error(status))?;
             self.progress.event(&self.name, ProgressEvent::Written(message.read_bytes));
+
             for change in message.changes {
                 self.layout.learn(&change.key);
                 self.has_workspaces |= change.key.starts_with(WORKSPACE_MARKER.as_bytes());
                 take(change)?;
             }
+
             if let Some(end) = message.end {
                 return Ok(end);
             }
@@ -158,6 +179,7 @@ impl<'a> PastReader<'a> {
         if status.code() != Code::FailedPrecondition || AdminRefusal::of(status) != AdminRefusal::Other {
             return error;
         }
+
         let text = format!(
             "{}. tenurectl backup list {} shows all moments of the known cells, and the folder of a cell that is lost \
              or removed may have more: see docs/operations/look-inside.md",
@@ -175,35 +197,42 @@ impl<'a> PastReader<'a> {
         values: Values,
     ) -> Result<(usize, Streaming<api::ChangesResponse>), CellsError> {
         let is_present = self.present.is_some() && request.from.or(request.to) == Some(PastMoment::default());
-        let (mut refusal, code) = (None, |error: &CellsError| error.status().map(Status::code));
-        for (at, cell) in self.cells.iter().enumerate().take(if is_present { 1 } else { usize::MAX }) {
+        let asked_cells_max = if is_present { 1 } else { usize::MAX };
+
+        let mut refusal = None;
+        for (at, cell) in self.cells.iter().enumerate().take(asked_cells_max) {
             let mut cell = cell.clone();
             cell.retry.attempts = ATTEMPTS;
+
             let read = if values == Values::None { None } else { Some(retry!(cell.read_changes(request.clone()))) };
             let is_denied =
-                |error: &CellsError| values == Values::IfAllowed && code(error) == Some(Code::PermissionDenied);
+                |error: &CellsError| values == Values::IfAllowed && code_of(error) == Some(Code::PermissionDenied);
             let begun = match read.filter(|read| !read.as_ref().is_err_and(is_denied)) {
                 Some(read) => read,
                 None => retry!(cell.list_changes(request.clone())),
             };
+
             match begun {
                 Ok(messages) => return Ok((at, messages)),
-                Err(error) if code(&error) == Some(Code::NotFound) && self.present.is_none() => {}
+                Err(error) if code_of(&error) == Some(Code::NotFound) && self.present.is_none() => {}
                 Err(error) => refusal = refusal.or(Some(error)),
             }
         }
-        let lacks_moment = |error| matches!(code(error), Some(Code::FailedPrecondition | Code::NotFound));
+
+        let lacks_moment = |error| matches!(code_of(error), Some(Code::FailedPrecondition | Code::NotFound));
         if !is_present
             && refusal.as_ref().is_none_or(lacks_moment)
             && let Some((at, folders)) = self.other_folders(request.from.or(request.to).unwrap_or_default()).await
         {
-            let (mut cell, with_values) = (self.cells[at].clone(), values != Values::None);
+            let mut cell = self.cells[at].clone();
+            let with_values = values != Values::None;
             let request = api::ReadFolderChangesRequest { changes: Some(request), folders, with_values };
             match call!(cell.read_folder_changes(request)) {
                 Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => {}
                 begun => return Ok((at, begun?)),
             }
         }
+
         Err(refusal.unwrap_or_else(|| CellsError::NoTenant(self.name.clone())))
     }
 
@@ -216,10 +245,19 @@ impl<'a> PastReader<'a> {
             PastMoment { seconds, .. } => Until::Seconds(seconds),
         };
         let wanted = WantedPast { name: &self.name, until, present: self.present.as_ref() };
-        let past = locate(&self.cells, None, wanted).await.ok().filter(|past| !past.other_folders().is_empty())?;
+        let past = locate(&self.cells, None, wanted).await.ok()?;
+        if past.other_folders().is_empty() {
+            return None;
+        }
+
         // The last backup of a tenant that lives on is not its present.
-        let reader = past.cell().filter(|_| until != Until::Newest || past.facts.is_deleted)?;
-        Some((self.cells.iter().position(|cell| cell.cell == reader.cell)?, past.other_folders().to_vec()))
+        if until == Until::Newest && !past.facts.is_deleted {
+            return None;
+        }
+
+        let reader = past.cell()?;
+        let at = self.cells.iter().position(|cell| cell.cell == reader.cell)?;
+        Some((at, past.other_folders().to_vec()))
     }
 
     /// Returns the [`PastReader::spans`], and this second too if only another folder has it.
@@ -247,19 +285,21 @@ impl<'a> PastReader<'a> {
         if let Some(spans) = &self.spans {
             return Ok(spans.clone());
         }
-        let (request, uid) = (api::GetBackupRequest { tenant: self.name.clone(), without_tenants: false }, self.uid());
+
+        let request = api::GetBackupRequest { tenant: self.name.clone(), without_tenants: false };
+        let uid = self.uid();
         let mut spans = Vec::new();
         for cell in &mut self.cells {
             let tenants = match call!(cell.list_backup(request.clone())) {
                 Err(error) if is_without_backup(&error) => continue,
                 listed => listed?.tenants.into_iter(),
             };
+
             let own = tenants.filter(|of| uid.is_empty() || of.lineage.as_ref().is_some_and(|of| of.uid == uid));
-            spans.extend(
-                own.flat_map(|of| of.restorable.unwrap_or_default().spans)
-                    .map(|of| (of.from_seconds, of.until_seconds)),
-            );
+            let own_spans = own.flat_map(|of| of.restorable.unwrap_or_default().spans);
+            spans.extend(own_spans.map(|span| (span.from_seconds, span.until_seconds)));
         }
+
         spans.sort_unstable();
         Ok(self.spans.insert(spans).clone())
     }

@@ -30,6 +30,7 @@ impl ChangeSpool {
     pub(super) fn read(self) -> io::Result<impl Iterator<Item = io::Result<KeyChange>>> {
         let mut file = BufReader::new(self.file.into_inner()?);
         file.rewind()?;
+
         Ok((0..self.count).map(move |_| {
             let mut length = [0; size_of::<usize>()];
             file.read_exact(&mut length)?;

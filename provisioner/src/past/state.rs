@@ -38,7 +38,8 @@ async fn newest(
     values: Values,
     is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
 ) -> Result<(Versions, i64), PastError> {
-    let (mut all, mut bytes) = (Versions::new(), 0);
+    let mut all = Versions::new();
+    let mut bytes = 0;
     let cost = |of: &KeyChange| 2 * of.key.len() + of.value.len() + 128;
     let mut take = |change: KeyChange| {
         bytes -= all.remove(&change.key).as_ref().map_or(0, cost);
@@ -48,6 +49,7 @@ async fn newest(
         }
         if bytes > STATE_BYTES_MAX { Err(PastError::TooMany("512 MiB")) } else { Ok(()) }
     };
+
     let revision = reader.scan(request, values, &mut take).await?.revision;
     Ok((all, revision))
 }
@@ -79,13 +81,15 @@ pub fn object_in_file(
     (text, namespace): (&str, Option<String>),
     progress: &dyn Fn(u64),
 ) -> Result<(ObjectName, KeyChange, Option<i64>), PastError> {
-    let (selection, mut layout) = (selection_of(text, namespace), KeyLayout::default());
+    let selection = selection_of(text, namespace);
+    let mut layout = KeyLayout::default();
     scan_file(file, progress, |change, _| {
         layout.learn(&change.key);
         Ok(())
     })?;
 
-    let (mut all, mut deleted_at) = (Versions::new(), BTreeMap::new());
+    let mut all = Versions::new();
+    let mut deleted_at = BTreeMap::new();
     scan_file(file, progress, |change, value| {
         if change.is_deletion && all.contains_key(&change.key) {
             deleted_at.insert(change.key, change.revision);
@@ -112,7 +116,9 @@ pub fn object_in_file(
 fn selection_of(text: &str, namespace: Option<String>) -> ObjectSelection {
     let mut selection = ObjectSelection::default();
     selection.namespaces.extend(namespace);
-    selection.keys.extend(Some(text.to_string()).filter(|text| !text.starts_with('/')));
+    if !text.starts_with('/') {
+        selection.keys.push(text.to_string());
+    }
     if text.contains('/') {
         selection.add(text);
     }
@@ -125,15 +131,18 @@ fn only_object(
     selection: &ObjectSelection,
     text: &str,
 ) -> Result<(ObjectName, KeyChange), PastError> {
-    let namespace = selection.namespaces.first();
     let named = all.into_values().map(|version| (layout.name(&version.key), version));
     let mut found: Vec<_> = named.filter(|(name, version)| selection.has(&version.key, name)).collect();
+
     if found.iter().any(|(name, _)| !name.resource.contains('.')) {
         found.retain(|(name, _)| !name.resource.contains('.'));
     }
+
     if found.len() > 1 {
         let keys: Vec<_> = found.iter().take(3).map(|(_, version)| String::from_utf8_lossy(&version.key)).collect();
         return Err(PastError::Ambiguous(keys.join(", ")));
     }
+
+    let namespace = selection.namespaces.first();
     found.pop().ok_or_else(|| PastError::Absent(namespace.map_or(text.to_string(), |of| format!("{text} in {of}"))))
 }

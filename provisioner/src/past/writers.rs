@@ -27,6 +27,7 @@ impl Writers {
             Err(Undecoded::Damaged(_) | Undecoded::Cbor | Undecoded::Foreign) => Vec::new(),
         };
         names.truncate(MANAGERS_MAX);
+
         if self.latest.len() == REMEMBERED_MAX {
             self.latest.clear();
         }
