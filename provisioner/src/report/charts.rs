@@ -28,6 +28,7 @@ pub(super) fn columns(timeline: &Timeline, gaps: &[Span], counts: &[u64], marks:
     let area = |(first, last): Span, height: f64| {
         [timeline.place(first), 100.0 - height, timeline.place(last + 1) - timeline.place(first), height]
     };
+
     let mut plot: String =
         gaps.iter().map(|gap| boxed(area(*gap, 100.0), "gap", &format!("{}: no data", times(*gap)), "")).collect();
     for (column, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
@@ -38,6 +39,7 @@ pub(super) fn columns(timeline: &Timeline, gaps: &[Span], counts: &[u64], marks:
         let title = format!("{}: {}", times(span), number(*count));
         plot += &boxed(area(span, (100.0 * *count as f64 / top as f64).max(1.5)), "column", &title, &label);
     }
+
     let scale = [top, top / 2, 0].map(|count| format!("<span>{}</span>", number(count))).concat();
     format!(
         "<div class=\"chart\"><div class=\"scale\">{scale}</div><div class=\"plot\">{plot}</div>\

@@ -53,14 +53,16 @@ impl<'a> FleetPage<'a> {
         let mut tenants = Vec::new();
         for cell in cells {
             let is_known = cell.backup_until_seconds.is_none() || history.last_second_in(&cell.name).is_some();
-            tenants.extend(cell.served().filter(|tenant| is_used(tenant)).map(|tenant| TenantRow {
-                cell: &cell.name,
-                tenant,
-                fullness: Fullness::of(tenant),
-                restorable:
-                    history.restorable.get(&TenantKey::of(tenant)).map(Vec::as_slice).or(is_known.then_some(&[])),
-            }));
+            for tenant in cell.served().filter(|tenant| is_used(tenant)) {
+                let restorable = match history.restorable.get(&TenantKey::of(tenant)) {
+                    Some(spans) => Some(spans.as_slice()),
+                    None if is_known => Some(&[][..]),
+                    None => None,
+                };
+                tenants.push(TenantRow { cell: &cell.name, tenant, fullness: Fullness::of(tenant), restorable });
+            }
         }
+
         let urgency = |row: &TenantRow<'_>| (row.fullness.level.max(FillLevel::Roomy), !row.is_well());
         tenants.sort_by(|one, other| {
             urgency(other).cmp(&urgency(one)).then(other.fullness.percent().total_cmp(&one.fullness.percent()))
@@ -80,6 +82,7 @@ impl<'a> FleetPage<'a> {
             ],
             self.tenants.iter().map(TenantRow::cells),
         );
+
         let cells = table(
             [
                 ("Cell", 19, "wide"),
@@ -90,6 +93,7 @@ impl<'a> FleetPage<'a> {
             ],
             self.cells.iter().map(cell_row),
         );
+
         let sections = [
             section("Findings", &self.findings()),
             section("Tenants", &(self.levels() + &tenants)),
@@ -115,57 +119,46 @@ impl<'a> FleetPage<'a> {
                 notice("bad", &headline, "The findings below say what to do.")
             }
         };
+
         let incomplete = self.missing.iter().map(|error| notice("warn", "Incomplete:", &error.to_string()));
         verdict + &incomplete.collect::<String>()
     }
 
     fn figures(&self) -> [String; 4] {
-        let flag = |class, count: u64, text: &str| match count {
-            0 => String::new(),
-            _ => signed(class, &format!("{} {text}", number(count))),
-        };
-        let or_else =
-            |flags: &[String], text| Some(flags.concat()).filter(|html| !html.is_empty()).unwrap_or(aside(text));
         let at_level = |level| self.count(|row| row.fullness.level == level);
         let in_state = |wanted| flag("warn", self.count(|row| row.tenant.state() == wanted), state(wanted));
+        let tenants = self.tenants.len() as u64;
+
         let silent = self.cells.iter().filter(|cell| cell.served().next().is_none()).count() as u64;
         let members = || self.cells.iter().flat_map(|cell| &cell.status.members);
         let down = members().filter(|member| member.health.as_ref().is_some_and(|health| !health.is_up)).count();
+        let of_cells = flags_or(
+            &[flag("bad", silent, "not in these figures"), flag("bad", down as u64, "of the members down")],
+            &counted(members().count() as u64, "member"),
+        );
+
+        let states = [api::State::Suspended, api::State::ReadOnly, api::State::Deleting];
+        let of_tenants = flags_or(&states.map(in_state), "all active");
+
+        let stored_bytes = self.tenants.iter().map(|row| row.fullness.stored_bytes).sum();
+        let of_stored = flags_or(
+            &[
+                flag("bad", at_level(FillLevel::Full), "full"),
+                flag("warn", at_level(FillLevel::NearlyFull), "nearly full"),
+            ],
+            "no tenant is near its limit",
+        );
+
         let unsaved = self.count(|row| row.restorable.is_some_and(<[Span]>::is_empty));
         let unknown = self.count(|row| row.restorable.is_none());
+        let of_backups =
+            flags_or(&[flag("bad", unsaved, "without"), flag("warn", unknown, "not known")], "every tenant");
+
         [
-            figure(
-                "Cells",
-                &number(self.cells.len() as u64),
-                &or_else(
-                    &[flag("bad", silent, "not in these figures"), flag("bad", down as u64, "of the members down")],
-                    &counted(members().count() as u64, "member"),
-                ),
-            ),
-            figure(
-                "Tenants",
-                &number(self.tenants.len() as u64),
-                &or_else(
-                    &[api::State::Suspended, api::State::ReadOnly, api::State::Deleting].map(in_state),
-                    "all active",
-                ),
-            ),
-            figure(
-                "Stored",
-                &bytes(self.tenants.iter().map(|row| row.fullness.stored_bytes).sum()),
-                &or_else(
-                    &[
-                        flag("bad", at_level(FillLevel::Full), "full"),
-                        flag("warn", at_level(FillLevel::NearlyFull), "nearly full"),
-                    ],
-                    "no tenant is near its limit",
-                ),
-            ),
-            figure(
-                "In a backup",
-                &number(self.tenants.len() as u64 - unsaved - unknown),
-                &or_else(&[flag("bad", unsaved, "without"), flag("warn", unknown, "not known")], "every tenant"),
-            ),
+            figure("Cells", &number(self.cells.len() as u64), &of_cells),
+            figure("Tenants", &number(tenants), &of_tenants),
+            figure("Stored", &bytes(stored_bytes), &of_stored),
+            figure("In a backup", &number(tenants - unsaved - unknown), &of_backups),
         ]
     }
 
@@ -174,10 +167,14 @@ impl<'a> FleetPage<'a> {
         for cell in self.cells {
             all.extend(cell.findings.iter().map(|finding| (cell.name.as_str(), finding)));
         }
+
         // A kind that hundreds of tenants have must not fold a rare one away.
         let mut frequency = BTreeMap::<&str, usize>::new();
-        all.iter().for_each(|(_, finding)| *frequency.entry(finding.kind).or_default() += 1);
+        for (_, finding) in &all {
+            *frequency.entry(finding.kind).or_default() += 1;
+        }
         all.sort_by_key(|(_, finding)| (!finding.is_problem, frequency.get(finding.kind), finding.kind));
+
         let row = |(cell, finding): (&str, &Finding)| {
             let level = if finding.is_problem { signed("bad", "problem") } else { signed("plain", "note") };
             [format!("{level} in {}", escape(cell)), escape(&finding.text()), command(&finding.remedy)]
@@ -196,6 +193,7 @@ impl<'a> FleetPage<'a> {
         let mut largest: Vec<_> = self.tenants.iter().collect();
         largest.sort_by_key(|row| Reverse(row.fullness.stored_bytes));
         let [first, _, ..] = largest[..] else { return String::new() };
+
         let row = |TenantRow { tenant, fullness, .. }: &TenantRow<'_>| {
             let length = 100.0 * fullness.stored_bytes as f64 / first.fullness.stored_bytes.max(1) as f64;
             let class = fullness.level.class();
@@ -208,13 +206,17 @@ impl<'a> FleetPage<'a> {
 
     fn changes(&self) -> String {
         let activity = self.history.activity.as_ref();
-        let lacks = activity
-            .iter()
-            .flat_map(|activity| self.cells.iter().filter_map(|cell| self.lack_of(cell, activity.timeline.with_data)));
-        let is_ambiguous =
-            |name: &str| self.cells.iter().filter(|cell| cell.served().any(|tenant| tenant.name == name)).count() > 1;
-        lacks.collect::<String>()
-            + &activity::html(activity, |peak| is_ambiguous(&peak.tenant).then_some(peak.cell.as_str()))
+        let mut html = String::new();
+        if let Some(activity) = activity {
+            html.extend(self.cells.iter().filter_map(|cell| self.lack_of(cell, activity.timeline.with_data)));
+        }
+
+        html + &activity::html(activity, |peak| if self.is_ambiguous(&peak.tenant) { Some(&peak.cell) } else { None })
+    }
+
+    /// Returns whether several cells serve a tenant of this name.
+    fn is_ambiguous(&self, name: &str) -> bool {
+        self.cells.iter().filter(|cell| cell.served().any(|tenant| tenant.name == name)).count() > 1
     }
 
     /// Says what the charts lack of a cell.
@@ -223,20 +225,37 @@ impl<'a> FleetPage<'a> {
             let reason = if cell.backup_until_seconds.is_none() { "keeps no backup" } else { "could not be read" };
             return Some(notice("warn", "Not in the charts:", &format!("cell {}, which {reason}.", cell.name)));
         };
+
         let lacking: i64 = gaps(drawn, known.clone()).iter().map(|(first, last)| last - first + 1).sum();
+        if lacking <= LACK_SECONDS {
+            return None;
+        }
+
         let detail = format!("{} of cell {}, whose backup lacks that time.", duration(lacking), cell.name);
-        (lacking > LACK_SECONDS).then(|| notice("warn", "Not in the charts:", &detail))
+        Some(notice("warn", "Not in the charts:", &detail))
     }
 
     fn unserved(&self) -> String {
         let served: BTreeSet<_> = self.cells.iter().flat_map(CellReport::served).map(TenantKey::of).collect();
         let unserved = self.history.restorable.iter().filter(|(tenant, _)| !served.contains(tenant));
         let rows = unserved.map(|(tenant, spans)| [escape(&tenant.name), restorable(spans)]);
-        match table([("Tenant", 19, "wide"), ("Can be restored", 81, "wide")], rows) {
-            list if list.is_empty() => list,
-            list => paragraph("Each was deleted, or is served by a cell that is not in these figures.") + &list,
+        let list = table([("Tenant", 19, "wide"), ("Can be restored", 81, "wide")], rows);
+        if list.is_empty() {
+            return list;
         }
+        paragraph("Each was deleted, or is served by a cell that is not in these figures.") + &list
     }
+}
+
+/// Returns a count with the sign of its class, or nothing for 0.
+fn flag(class: &str, count: u64, text: &str) -> String {
+    if count == 0 { String::new() } else { signed(class, &format!("{} {text}", number(count))) }
+}
+
+/// Returns the flags, or the text if all are empty.
+fn flags_or(flags: &[String], text: &str) -> String {
+    let html = flags.concat();
+    if html.is_empty() { aside(text) } else { html }
 }
 
 /// Every cell has the tenant `default`, which few use.
@@ -278,11 +297,13 @@ fn cell_row(CellReport { name, status, placement, backup_until_seconds, .. }: &C
     if status.members.is_empty() {
         return [title, signed("bad", "not reached"), String::new(), String::new(), String::new()];
     }
+
     let member = |member: &api::get_cell_response::Member| {
         let [name, _, role, _, _, health] = <[String; 6]>::try_from(member_row(member)).unwrap_or_default();
         let health = if health == "up" { health } else { signed("bad", &health) };
         format!("<div>{} ({role}): {health}</div>", escape(&name))
     };
+
     let capacity = placement.stored_bytes.unwrap_or(status.stored_bytes + status.disk_free_bytes);
     let most_tenants = placement.tenants.unwrap_or(status.tenants_max);
     [

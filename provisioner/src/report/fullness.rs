@@ -94,12 +94,14 @@ impl Fullness {
 
     /// Returns a bar whose whole width is the limit.
     pub(super) fn meter(&self) -> String {
-        self.limit.map(|_| meter(&[(self.level.class(), self.percent())])).unwrap_or_default()
+        if self.limit.is_some() { meter(&[(self.level.class(), self.percent())]) } else { String::new() }
     }
 
     /// Returns the percentage and the bytes above that bar.
     pub(super) fn html(&self) -> String {
-        let (class, percent, bytes) = (self.level.class(), self.percent_text(), self.bytes_text());
+        let class = self.level.class();
+        let percent = self.percent_text();
+        let bytes = self.bytes_text();
         format!(
             "<div class=\"fill\"><b class=\"sign {class}\">{percent}</b> <span>{bytes}</span></div>{}",
             self.meter()

@@ -96,14 +96,18 @@ impl ReportedHistory {
         let mut answers = join_all(cells.into_iter().map(|client| Listing::of(client, name))).await;
         answers.retain(|answer| !answer.as_ref().is_err_and(is_without_backup));
         let mut listings = successes(answers, missing);
+
         let wanted = wanted(served, listings.iter().flat_map(|listing| &listing.backup.tenants));
         let mut history = ReportedHistory::default();
         for listing in &mut listings {
             listing.backup.tenants.retain(|stay| wanted.contains(&TenantKey::of_stay(stay)));
             history.add_times(listing);
         }
-        history.restorable.values_mut().for_each(|spans| *spans = joined(std::mem::take(spans)));
+        for spans in history.restorable.values_mut() {
+            *spans = joined(std::mem::take(spans));
+        }
         history.restorable.retain(|_, spans| !spans.is_empty());
+
         history.activity = history.count(&listings, name, from_seconds, progress, missing).await;
         history
     }
@@ -114,11 +118,15 @@ impl ReportedHistory {
     }
 
     fn add_times(&mut self, listing: &Listing) {
-        let (cell, stays) = (&listing.client.cell.name, &listing.backup.tenants);
+        let cell = &listing.client.cell.name;
+        let stays = &listing.backup.tenants;
         for stay in stays {
             self.restorable.entry(TenantKey::of_stay(stay)).or_default().extend(spans_of(stay));
         }
-        self.last_seconds.extend(stays.iter().map(last_second).max().map(|last| (cell.clone(), last)));
+
+        if let Some(last) = stays.iter().map(last_second).max() {
+            self.last_seconds.insert(cell.clone(), last);
+        }
         self.counted.insert(cell.clone(), joined(listing.countable().into_values().flatten().collect()));
     }
 
@@ -132,15 +140,24 @@ impl ReportedHistory {
     ) -> Option<Activity> {
         let timeline = Timeline::new(self.counted.values().flatten().copied().collect(), from_seconds)?;
         let answers = join_all(listings.iter().map(|listing| listing.count(name, &timeline, progress))).await;
-        let (mut writes, mut deletions) = (vec![0; timeline.columns], vec![0; timeline.columns]);
+
+        let mut writes = vec![0; timeline.columns];
+        let mut deletions = vec![0; timeline.columns];
         let mut bursts = Vec::new();
         for (listing, answer) in listings.iter().zip(answers) {
             progress.event(&listing.client.cell.name, ProgressEvent::Ended);
-            let Ok(counts) = answer.map_err(|error| missing.push(error)) else {
-                self.counted.remove(&listing.client.cell.name);
-                continue;
+            let counts = match answer {
+                Ok(counts) => counts,
+                Err(error) => {
+                    missing.push(error);
+                    self.counted.remove(&listing.client.cell.name);
+                    continue;
+                }
             };
-            writes.iter_mut().zip(counts.writes).for_each(|(sum, count)| *sum += count);
+
+            for (sum, count) in writes.iter_mut().zip(counts.writes) {
+                *sum += count;
+            }
             for (tenant, columns) in counts.deletions {
                 for (column, sum) in deletions.iter_mut().enumerate() {
                     *sum += columns.get(&column).map_or(0, |burst| burst.deletions);
@@ -149,11 +166,13 @@ impl ReportedHistory {
                 bursts.extend(own.into_iter().map(|burst| (listing, tenant.clone(), burst)));
             }
         }
+
         // What a cell has failed to count must not look like a time without changes.
         let gaps = gaps(timeline.with_data, self.counted.values().flatten().copied().collect());
         if gaps == [timeline.with_data] {
             return None;
         }
+
         bursts.sort_by_key(|(_, _, burst)| Reverse((burst.deletions, burst.span)));
         let mut peaks = Vec::new();
         for (Listing { client, .. }, tenant, burst) in bursts.into_iter().take(PEAKS) {
@@ -190,23 +209,30 @@ impl Listing {
     }
 
     async fn count(&self, name: &str, timeline: &Timeline, progress: &dyn Progress) -> Result<Counts, CellsError> {
-        let (mut client, countable) = (self.client.clone(), self.countable());
+        let mut client = self.client.clone();
+        let countable = self.countable();
         let mut counts = Counts { writes: vec![0; timeline.columns], deletions: BTreeMap::new() };
         if countable.is_empty() {
             return Ok(counts);
         }
+
         let mut messages = call!(client.list_activity(api::ListActivityRequest {
             tenant: name.to_string(),
             from_seconds: timeline.with_data.0,
             ignored_key_parts: vec![IGNORED.into()],
         }))?;
         progress.step(&client.cell.name, Step::Read).await;
+
         while let Some(message) = messages.message().await.map_err(|status| client.cell.call_error(status))? {
             progress.event(&client.cell.name, ProgressEvent::Written(message.read_bytes));
             let Some(spans) = countable.get(message.tenant.as_str()) else { continue };
             for count in message.counts {
                 let is_own = spans.iter().any(|(first, last)| (*first..=*last).contains(&count.seconds));
-                let Some(column) = timeline.column_of(count.seconds).filter(|_| is_own) else { continue };
+                if !is_own {
+                    continue;
+                }
+                let Some(column) = timeline.column_of(count.seconds) else { continue };
+
                 if let Some(writes) = counts.writes.get_mut(column) {
                     *writes += count.puts;
                 }

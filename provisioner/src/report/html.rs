@@ -117,10 +117,14 @@ pub(super) fn table<const N: usize>(columns: [TableColumn; N], rows_html: impl I
         let cell = |((title, _, class), html)| format!("<td class=\"{class}\" data-title=\"{title}\">{html}");
         format!("<tr>{}\n", columns.into_iter().zip(cells).map(cell).collect::<String>())
     };
-    let (head, rows) = (columns.map(heading).concat(), rows_html.map(row).collect::<Vec<_>>());
+    let rows: Vec<_> = rows_html.map(row).collect();
+    if rows.is_empty() {
+        return String::new();
+    }
+
+    let head = columns.map(heading).concat();
     let whole = |rows: &[String]| format!("<table><thead><tr>{head}<tbody>\n{}</table>", rows.concat());
     match rows.split_at_checked(ROWS_SHOWN) {
-        _ if rows.is_empty() => String::new(),
         Some((shown, rest)) if rest.len() > 2 => {
             let more = number(rest.len() as u64);
             format!("{}<details><summary>{more} more</summary>{}</details>", whole(shown), whole(rest))

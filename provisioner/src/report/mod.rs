@@ -58,12 +58,15 @@ impl FleetReport {
         from_seconds: Option<i64>,
         progress: &dyn Progress,
     ) -> Self {
-        let (now_seconds, mut missing) = (chrono::Utc::now().timestamp(), Vec::new());
+        let now_seconds = chrono::Utc::now().timestamp();
+        let mut missing = Vec::new();
         let answers = join_all(cells.iter().map(Cell::reach)).await;
         let reached = successes(answers, &mut missing).into_iter().map(CellClient::from).collect();
+
         let served: Vec<_> = checked.iter().flat_map(CellReport::served).map(TenantKey::of).collect();
         let from_seconds = from_seconds.unwrap_or(now_seconds - FLEET_SECONDS);
         let history = ReportedHistory::read(reached, "", &served, from_seconds, progress, &mut missing).await;
+
         let html = FleetPage::new(&checked, &history, &missing, now_seconds).html();
         FleetReport { html, missing }
     }
@@ -77,13 +80,17 @@ impl FleetReport {
         reader: &mut PastReader<'_>,
         from_seconds: Option<i64>,
     ) -> Result<Self, PastError> {
-        let (now_seconds, mut missing) = (chrono::Utc::now().timestamp(), Vec::new());
-        let (name, present) = (reader.name().to_string(), reader.present.clone());
+        let now_seconds = chrono::Utc::now().timestamp();
+        let name = reader.name().to_string();
+        let present = reader.present.clone();
+
+        let mut missing = Vec::new();
         let served: Vec<_> = present.iter().map(TenantKey::of).collect();
         let from_seconds = from_seconds.unwrap_or(now_seconds - TENANT_SECONDS);
         let history =
             ReportedHistory::read(reader.cells.clone(), &name, &served, from_seconds, reader.progress, &mut missing)
                 .await;
+
         if present.is_none() {
             // Only all backups together tell who had the name last, and only that cell may answer.
             if let Some(error) = missing.pop() {
@@ -92,6 +99,7 @@ impl FleetReport {
             reader.cells.sort_by_key(|client| std::cmp::Reverse(history.last_second_in(&client.cell.name)));
             reader.cells.truncate(1);
         }
+
         let inspection =
             inspect::details_of_tenant(reader, &ObjectSelection::default(), api::PastMoment::default(), RANKS).await?;
         let page = TenantPage {

@@ -113,12 +113,15 @@ impl Deleted {
         progress: &dyn Progress,
     ) -> Result<Self, CellsError> {
         let mut reader = PastReader::open(vec![cell.clone()], tenant, progress).await?;
-        let (everything, moment) = (ObjectSelection::default(), |seconds| PastMoment { seconds, revision: 0 });
+        let everything = ObjectSelection::default();
+        let moment = |seconds| PastMoment { seconds, revision: 0 };
         let log = changes::log(&mut reader, &everything, (moment(first), moment(last + 1))).await;
+
         let mut deleted = Deleted::default();
         for logged in log.and_then(|log| log.read(&everything)).map_err(cell_error)? {
             let logged = logged.map_err(cell_error)?;
-            if logged.change.is_deletion && !logged.change.key.windows(IGNORED.len()).any(|part| part == IGNORED) {
+            let is_ignored = logged.change.key.windows(IGNORED.len()).any(|part| part == IGNORED);
+            if logged.change.is_deletion && !is_ignored {
                 deleted.add(&logged.object);
             }
         }
@@ -154,9 +157,13 @@ impl Deleted {
         if self.objects.total <= NAMED as u64 {
             return self.objects.names();
         }
+
         let (most, others) = self.resources.most();
         let mut parts: Vec<_> = most.into_iter().map(|(name, count)| format!("{name} ({})", number(count))).collect();
-        parts.extend((others > 0).then(|| format!("others ({})", number(others))));
+        if others > 0 {
+            parts.push(format!("others ({})", number(others)));
+        }
+
         match self.namespaces.total {
             0 => parts.join(", "),
             total if total == self.objects.total => format!("{} in {}", parts.join(", "), self.namespaces.names()),

@@ -54,11 +54,13 @@ impl TenantPage<'_> {
     }
 
     fn space_notice(&self, fullness: &Fullness) -> String {
-        let history = bytes(self.inspection.summary.total.history_bytes);
-        let relief = match self.inspection.summary.total.history_bytes > self.inspection.summary.total.live_bytes {
-            true => format!("Most of the data is history: a compaction frees {history}."),
-            false => "To make room, delete objects and compact their history, or have the limit raised.".to_string(),
+        let total = self.inspection.summary.total;
+        let relief = if total.history_bytes > total.live_bytes {
+            format!("Most of the data is history: a compaction frees {}.", bytes(total.history_bytes))
+        } else {
+            "To make room, delete objects and compact their history, or have the limit raised.".to_string()
         };
+
         match fullness.level {
             FillLevel::Full => {
                 notice("bad", "Full.", &format!("Writes that make the tenant grow are refused. {relief}"))
@@ -80,6 +82,7 @@ impl TenantPage<'_> {
                 figure("Stored", &bytes(fullness.stored_bytes), &(share + &fullness.meter()))
             }
         };
+
         let created = self.present.map(|tenant| tenant.created_at_ms / 1_000).filter(|seconds| *seconds > 0);
         let sizes = format!("{}, and {} of history", bytes(total.live_bytes), bytes(total.history_bytes));
         [
@@ -90,21 +93,22 @@ impl TenantPage<'_> {
             ),
             stored,
             figure("Objects", &number(total.objects), &aside(&sizes)),
-            match self.restorable.last() {
-                Some((_, last)) => {
-                    let mut detail = aside(&format!("until {}", time(*last)));
-                    if self.restorable.len() > 1 {
-                        detail += &signed("warn", &counted(self.restorable.len() as u64 - 1, "gap"));
-                    }
-                    figure(
-                        "Backup covers",
-                        &duration(self.restorable.iter().map(|(first, last)| last - first + 1).sum()),
-                        &detail,
-                    )
-                }
-                None => figure("Backup", if self.is_whole { "none" } else { "not known" }, ""),
-            },
+            self.backup_figure(),
         ]
+    }
+
+    fn backup_figure(&self) -> String {
+        let Some((_, last)) = self.restorable.last() else {
+            return figure("Backup", if self.is_whole { "none" } else { "not known" }, "");
+        };
+
+        let mut detail = aside(&format!("until {}", time(*last)));
+        if self.restorable.len() > 1 {
+            detail += &signed("warn", &counted(self.restorable.len() as u64 - 1, "gap"));
+        }
+
+        let covered_seconds = self.restorable.iter().map(|(first, last)| last - first + 1).sum();
+        figure("Backup covers", &duration(covered_seconds), &detail)
     }
 
     fn sizes(&self) -> String {
@@ -113,6 +117,7 @@ impl TenantPage<'_> {
         if total.bytes() == 0 {
             return paragraph("Nothing.");
         }
+
         let panels = [
             ("By resource", groups(resources, "Resource", "(other keys)")),
             ("By namespace", groups(namespaces, "Namespace", "(no namespace)")),
@@ -122,6 +127,7 @@ impl TenantPage<'_> {
         ];
         let panel = |(title, html): &(&str, String)| format!("<div><h3>{title}</h3>{html}</div>");
         let panels: String = panels.iter().filter(|(_, html)| !html.is_empty()).map(panel).collect();
+
         let meanings = [("calm", "live: the newest versions"), ("history", "history: what a compaction frees")];
         legend(meanings.map(|(class, text)| (class, text.to_string())))
             + &format!("<div class=\"panels\">{panels}</div>")
@@ -140,6 +146,7 @@ fn state_notice(tenant: &api::Tenant) -> String {
         State::Suspended => notice("warn", "Suspended.", "No client can connect. The data is kept."),
         State::Deleting => notice("warn", "Being deleted.", "No client can connect."),
     };
+
     let alarms = tenant.usage.iter().flat_map(|usage| &usage.alarms).map(|alarm| {
         let advice = if alarm == NO_SPACE {
             "Once there is room, etcdctl alarm disarm ends it."
@@ -157,11 +164,13 @@ fn groups(groups: &BTreeMap<String, StoredSizes>, title: &'static str, unnamed: 
     groups.sort_by_key(|(_, sizes)| Reverse(sizes.bytes()));
     let largest = groups.first().map_or(0, |(_, sizes)| sizes.bytes());
     let percent = |part: u64| 100.0 * part as f64 / largest.max(1) as f64;
+
     let row = |(name, sizes): (&String, &StoredSizes)| {
         let share = meter(&[("calm", percent(sizes.live_bytes)), ("history", percent(sizes.history_bytes))]);
         let name = escape(&shortened(if name.is_empty() { unnamed } else { name }));
         [name + &share, number(sizes.objects), bytes(sizes.live_bytes), bytes(sizes.history_bytes)]
     };
+
     let columns = [(title, 40, ""), ("Objects", 16, "figure"), ("Live", 22, "figure"), ("History", 22, "figure")];
     table(columns, groups.into_iter().map(row))
 }

@@ -57,7 +57,9 @@ impl Timeline {
     pub(super) fn new(known: Vec<Span>, from_seconds: i64) -> Option<Self> {
         let mut known = joined(known);
         known.retain(|(_, last)| *last >= from_seconds);
-        let (first, last) = (known.first()?.0.max(from_seconds), known.last()?.1);
+        let first = known.first()?.0.max(from_seconds);
+        let last = known.last()?.1;
+
         let column_seconds = round_length((last - first).max(1), COLUMNS_MAX);
         let start = first - first.rem_euclid(column_seconds);
         Some(Timeline {
@@ -70,7 +72,10 @@ impl Timeline {
 
     pub(super) fn column_of(&self, second: i64) -> Option<usize> {
         let has_data = (self.with_data.0..=self.with_data.1).contains(&second);
-        usize::try_from((second - self.start) / self.column_seconds).ok().filter(|_| has_data)
+        if !has_data {
+            return None;
+        }
+        usize::try_from((second - self.start) / self.column_seconds).ok()
     }
 
     /// Returns the first second of a column.
