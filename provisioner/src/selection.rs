@@ -47,10 +47,12 @@ impl KeySelection {
         if self.is_all() {
             return Vec::new();
         }
+
         // A prefix may be longer than the description of a source.
         let checksum = crc32c::crc32c(&self.prefix);
         let start = &self.prefix[..self.prefix.len().min(100)];
-        [format!(" {} {checksum:08x} ", if self.is_stripped { "without" } else { "with" }).as_bytes(), start].concat()
+        let mode = if self.is_stripped { "without" } else { "with" };
+        [format!(" {mode} {checksum:08x} ").as_bytes(), start].concat()
     }
 
     /// Returns what is removed from the start of each key.
@@ -63,7 +65,11 @@ impl KeySelection {
     /// # Errors
     /// The first [`KeyBoundValue`].
     pub fn check_values(&self, selected: &[PastChange]) -> Result<(), KeyBoundValue> {
-        let puts = selected.iter().filter(|change| !change.is_tombstone && !self.stripped().is_empty());
+        if self.stripped().is_empty() {
+            return Ok(());
+        }
+
+        let puts = selected.iter().filter(|change| !change.is_tombstone);
         match puts.filter_map(|put| KeyValue::decode(&put.stored).ok()).find(|put| is_key_bound(put.value)) {
             Some(put) => Err(KeyBoundValue { key: [self.stripped(), put.key].concat(), revision: put.mod_revision }),
             None => Ok(()),
@@ -78,6 +84,7 @@ impl KeySelection {
         if self.is_all() {
             return Ok(Some(change));
         }
+
         let fields = if change.is_tombstone {
             KeyValue { key: &change.stored, ..KeyValue::default() }
         } else {
@@ -89,6 +96,7 @@ impl KeySelection {
         if !self.is_stripped {
             return Ok(Some(change));
         }
+
         let key = &fields.key[self.stripped().len()..];
         if key.is_empty() {
             return Err(Unselectable);
@@ -101,8 +109,12 @@ impl KeySelection {
 
 /// Returns the lease that a change attaches its key to.
 pub fn lease_of(change: &PastChange) -> Option<LeaseId> {
-    let fields = (!change.is_tombstone).then(|| KeyValue::decode(&change.stored).ok()).flatten()?;
-    (fields.lease != 0).then_some(LeaseId(fields.lease))
+    if change.is_tombstone {
+        return None;
+    }
+
+    let fields = KeyValue::decode(&change.stored).ok()?;
+    if fields.lease == 0 { None } else { Some(LeaseId(fields.lease)) }
 }
 
 /// Leases that have not been sent yet, with their TTL in seconds. Of a part of the keys, a tenant

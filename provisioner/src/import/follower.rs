@@ -54,7 +54,8 @@ impl WatchStart {
     /// Returns the revision from which the etcd is watched.
     fn watched(self) -> i64 {
         let is_whole = self.0.sub == u32::MAX;
-        if is_whole { self.0.main } else { self.0.main - 1 }.max(1)
+        let revision = if is_whole { self.0.main } else { self.0.main - 1 };
+        revision.max(1)
     }
 }
 
@@ -114,6 +115,7 @@ impl Follower {
             has_new_feeder: AtomicBool::new(false),
         };
         let state = Arc::new(state);
+
         let watcher =
             Watcher { address, cluster_id, selection, after, queue, state: Arc::clone(&state), was_cut_off: false };
         Follower { task: tokio::spawn(watcher.run()), state }
@@ -162,6 +164,7 @@ impl Watcher {
             if !may_pass {
                 return error;
             }
+
             *self.state.trouble.lock() = Some(error.to_string());
             self.was_cut_off = true;
             tokio::time::sleep(PAUSE).await;
@@ -173,8 +176,10 @@ impl Watcher {
         if etcd.cluster_id != self.cluster_id {
             return Err(FollowError::OtherCluster(etcd.endpoint().to_string()));
         }
+
         let mut watch = etcd.watch(self.after.watched()).await?;
         *self.state.trouble.lock() = None;
+
         loop {
             match watch.next().await? {
                 EtcdEvents::Compacted(revision) => return Err(FollowError::Compacted(revision)),
@@ -196,24 +201,30 @@ impl Watcher {
             let selected = self.selection.select(past_change(last, &change));
             piece.changes.extend(selected.map_err(|Unselectable| FollowError::Selection(main))?);
         }
+
         let named: HashSet<i64> = piece.changes.iter().filter_map(lease_of).map(|lease| lease.0).collect();
         let unknown: Vec<i64> = {
             let known = self.state.leases.lock();
             named.into_iter().filter(|lease| !known.contains(lease)).collect()
         };
+
         // A lease that has ended meanwhile is not there. The deletion of its keys will follow.
         let granted = etcd.granted_ttls(unknown).await?;
         piece.leases = granted.iter().map(|(id, ttl_seconds)| (LeaseId(*id), *ttl_seconds)).collect();
+
         if !piece.changes.is_empty() {
-            self.state.has_new_feeder.fetch_or(std::mem::take(&mut self.was_cut_off), Ordering::AcqRel);
+            let was_cut_off = std::mem::take(&mut self.was_cut_off);
+            self.state.has_new_feeder.fetch_or(was_cut_off, Ordering::AcqRel);
             self.queue.add(&piece)?;
         }
         self.state.leases.lock().extend(granted.into_iter().map(|(id, _)| id));
         self.after = WatchStart::after_revision(last.main.max(self.after.0.main));
+
         let mut followed = self.state.followed.lock();
         followed.revision = self.after.0.main;
         if let Some(change) = piece.changes.iter().rfind(|change| !(change.is_tombstone && etcd.is_kine())) {
-            (followed.changed, followed.changed_at) = (change.at.main, Instant::now());
+            followed.changed = change.at.main;
+            followed.changed_at = Instant::now();
         }
         Ok(())
     }

@@ -47,6 +47,7 @@ impl ChangeQueue {
     /// Adds changes, which come after all those before them. The piece may have any size.
     pub(super) fn add(&self, piece: &Piece) -> io::Result<()> {
         let encoded = piece.encode();
+
         let mut queue = self.0.lock();
         queue.file.write_all_at(&encoded, queue.end)?;
         queue.end += encoded.len() as u64;
@@ -63,6 +64,7 @@ impl ChangeQueue {
         let mut queue = self.0.lock();
         let mut taken: Option<Piece> = None;
         let mut taken_bytes = 0;
+
         while taken_bytes < bytes_max
             && let Some(length) = queue.lengths.pop_front()
         {
@@ -70,6 +72,7 @@ impl ChangeQueue {
             queue.file.read_exact_at(&mut encoded, queue.end - queue.bytes)?;
             queue.bytes -= length as u64;
             taken_bytes += length as u64;
+
             let piece = Piece::decode(&Bytes::from(encoded)).map_err(io::Error::other)?;
             match &mut taken {
                 None => taken = Some(piece),
@@ -79,6 +82,7 @@ impl ChangeQueue {
                 }
             }
         }
+
         if queue.bytes == 0 && queue.end > 0 {
             if queue.end > FILE_BYTES_KEPT {
                 queue.file.set_len(0)?;
@@ -98,8 +102,10 @@ impl ChangeQueue {
 /// them.
 pub fn pieces_of(all: &Piece, after: Revision) -> impl Iterator<Item = Piece> {
     let mut leases = all.leases.iter().copied();
-    let mut changes = all.changes[all.changes.partition_point(|change| change.at <= after)..].iter().cloned();
+    let first_wanted = all.changes.partition_point(|change| change.at <= after);
+    let mut changes = all.changes[first_wanted..].iter().cloned();
     let mut after = after;
+
     std::iter::from_fn(move || {
         let mut piece = Piece { after, ..Piece::default() };
         while !piece.is_full()
@@ -112,8 +118,10 @@ pub fn pieces_of(all: &Piece, after: Revision) -> impl Iterator<Item = Piece> {
         {
             piece.changes.push(change);
         }
+
         after = piece.last();
-        (!piece.leases.is_empty() || !piece.changes.is_empty()).then_some(piece)
+        let is_empty = piece.leases.is_empty() && piece.changes.is_empty();
+        if is_empty { None } else { Some(piece) }
     })
 }
 

@@ -36,6 +36,7 @@ pub async fn fetch_snapshot(
     let failed = |error| SpoolError::Io { dir: dir.to_path_buf(), error };
     let mut file = tempfile::tempfile_in(dir).map_err(failed)?;
     let mut parts = etcd.snapshot().await?;
+
     let mut written = 0;
     while let Some((part, remaining_bytes)) = parts.next().await? {
         let wanted_bytes = part.len() as u64 + remaining_bytes;
@@ -45,6 +46,7 @@ pub async fn fetch_snapshot(
                 return Err(SpoolError::Space { dir: dir.to_path_buf(), wanted_bytes, free_bytes });
             }
         }
+
         file.write_all(&part).map_err(failed)?;
         progress(written + part.len() as u64, written + wanted_bytes);
         written += part.len() as u64;

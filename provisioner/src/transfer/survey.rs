@@ -121,16 +121,23 @@ impl KeySurvey {
         if let Some(prefix) = key.strip_suffix(PREFIX_MARKERS[0].as_bytes()) {
             remember(&mut self.control_planes, &key[..=prefix.len()]);
         }
+
         let Some(rest) = key.strip_prefix(&self.prefix[..]) else { return };
-        if let Some(slash @ 1..) = rest.iter().position(|byte| *byte == b'/').filter(|_| !self.prefix.ends_with(b"/")) {
+        if !self.prefix.ends_with(b"/")
+            && let Some(slash @ 1..) = rest.iter().position(|byte| *byte == b'/')
+        {
             remember(&mut self.neighbours, &key[..=self.prefix.len() + slash]);
         }
-        let value_bytes = value.unwrap_or_default().len() as u64;
+
         if !self.prefix.is_empty() && self.live_keys.len() < LIVE_KEYS_MAX {
             let hash = self.live_keys.hasher().hash_one(key);
             self.live_keys.remove(&hash);
-            self.live_keys.extend(value.map(|_| hash));
+            if value.is_some() {
+                self.live_keys.insert(hash);
+            }
         }
+
+        let value_bytes = value.unwrap_or_default().len() as u64;
         self.selected_bytes += 2 * key.len() as u64 + value_bytes + VERSION_OVERHEAD_BYTES;
         self.large.note(key, value_bytes);
         self.has_nodes |= is_in_folder(key, b"minions");
@@ -158,6 +165,7 @@ impl KeySurvey {
                 listed(self.control_planes.iter())
             ));
         }
+
         if self.live_keys.is_empty() && !self.prefix.is_empty() {
             let mut text = format!("--prefix {} selects no key", name(&self.prefix));
             if !self.control_planes.is_empty() {
@@ -170,6 +178,7 @@ impl KeySurvey {
             }
             warnings.push(text);
         }
+
         if self.has_nodes && !self.has_pods {
             warnings.push(
                 "the source has Nodes and no Pod. If --etcd-servers-overrides keeps the Pods in another etcd, keep \
@@ -177,6 +186,7 @@ impl KeySurvey {
                     .to_string(),
             );
         }
+
         if (1..=self.selected_bytes).contains(&self.quota_bytes) {
             warnings.push(format!(
                 "the data takes about {} and the tenant's limit is {}, so clients could create nothing: raise the limit \
@@ -194,6 +204,7 @@ impl KeySurvey {
         if self.allows_several || selected.is_empty() || (selected.len() == 1 && self.neighbours.is_empty()) {
             return Ok(());
         }
+
         let is_listed = |neighbour: &&Vec<u8>| self.control_planes.iter().any(|plane| plane.starts_with(neighbour));
         selected.extend(self.neighbours.iter().filter(|neighbour| !is_listed(neighbour)));
         Err(TransferError::Prefix(format!(

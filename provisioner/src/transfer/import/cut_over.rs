@@ -52,6 +52,7 @@ impl Following<'_, '_> {
             self.report.notice(TransferNotice::WrittenAgain);
             return Ok(None);
         }
+
         let opened = self.writer.open(&proven.end, keep_revisions).await?;
         match self.last_write_after(&proven).await? {
             Some(missing) => Err(TransferError::WrittenAfterCutOver(missing)),
@@ -66,6 +67,7 @@ impl Following<'_, '_> {
         if let Ok(revision) = self.source.etcd.watched_revision().await {
             self.await_watch(revision).await;
         }
+
         let is_write = |change: &&PastChange| proven.listing.as_ref().is_none_or(|listing| !listing.is_expiry(change));
         let mut last = None;
         while let Some(piece) = self.queue.take(CALL_BYTES)? {
@@ -96,6 +98,7 @@ impl Following<'_, '_> {
             self.report.notice(TransferNotice::WatchLags);
             return Ok(None);
         }
+
         let (copy, etcd) = tokio::join!(hash_of_copy(self.writer), self.source.hash(end.revision, self.report));
         if let Some(copy) = copy?
             && copy != etcd?
@@ -123,6 +126,7 @@ impl Following<'_, '_> {
         while self.reached() < revision && Instant::now() < deadline {
             tokio::time::sleep(LOOK_PERIOD).await;
         }
+
         if self.reached() < revision
             && self.source.etcd.is_kine()
             && self.source.etcd.watched_revision().await.is_ok_and(|present| present == revision)
@@ -148,6 +152,7 @@ impl Following<'_, '_> {
     async fn send_leases(&mut self) -> Result<(), TransferError> {
         let known = self.follower.known_leases();
         let present: HashSet<i64> = self.source.etcd.leases().await?.into_iter().collect();
+
         let mut piece = Piece::default();
         piece.leases.extend(known.difference(&present).map(|id| (LeaseId(*id), 0)));
         if self.source.selection.is_all() {
@@ -166,11 +171,13 @@ impl Following<'_, '_> {
         let UsersState::Some { auth_revision } = self.source.etcd.users().await? else {
             return Ok(None);
         };
+
         if let Some(base) = &self.base
             && Some(base.auth_revision) == auth_revision
         {
             return Ok(base.end.auth.clone());
         }
+
         let history = self.source.snapshot(self.writer.cell.retry, self.report).await?;
         Ok(history.end(None)?.auth)
     }

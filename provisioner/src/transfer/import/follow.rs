@@ -53,8 +53,10 @@ impl Following<'_, '_> {
     ) -> Result<api::Tenant, TransferError> {
         let mut distance = Distance::new();
         let mut has_caught_up = false;
-        let (mut written_at, mut looked_at) = (None::<Instant>, None::<Instant>);
+        let mut written_at = None;
+        let mut looked_at = None;
         let is_due = |last: Option<Instant>, period| last.is_none_or(|last| last.elapsed() >= period);
+
         loop {
             let is_hurried = silence.is_some() || !has_caught_up;
             let write_period = if is_hurried { HURRIED_WRITE_PERIOD } else { WRITE_PERIOD };
@@ -62,14 +64,18 @@ impl Following<'_, '_> {
                 self.write_some(&mut distance).await?;
                 written_at = Some(Instant::now());
             }
+
             if !has_caught_up && distance.is_none() && self.rehearse(silence).await? {
                 has_caught_up = true;
-                self.report.notice(silence.map_or(TransferNotice::CaughtUp, |_| TransferNotice::AwaitsSilence));
+                let notice = if silence.is_some() { TransferNotice::AwaitsSilence } else { TransferNotice::CaughtUp };
+                self.report.notice(notice);
             }
+
             if is_due(looked_at, LOOK_PERIOD) {
                 self.look(&mut distance).await?;
                 looked_at = Some(Instant::now());
             }
+
             if let Some(silence) = silence
                 && distance.is_none()
                 && self.follower.followed().changed_at.elapsed() >= silence
@@ -77,6 +83,7 @@ impl Following<'_, '_> {
             {
                 return Ok(opened);
             }
+
             tokio::select! {
                 () = tokio::time::sleep(IDLE_PERIOD) => {}
                 error = self.follower.ended() => return Err(error.into()),
@@ -97,6 +104,7 @@ impl Following<'_, '_> {
             distance.copied(reached, 0);
             return Ok(());
         };
+
         let are_all = self.queue.bytes() == 0;
         self.write(&mut changes).await?;
         distance.copied(if are_all { reached } else { changes.last().main }, changes.changes.len());

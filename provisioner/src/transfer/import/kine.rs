@@ -21,7 +21,10 @@ impl Following<'_, '_> {
         // Once the clients are stopped, a rehearsal would only prolong the outage.
         let was_written_during_copy = self.base.is_some() && self.follower.followed().changed > 0;
         let serves = silence.is_none() || was_written_during_copy;
-        Ok(!(self.source.etcd.is_kine() && serves) || self.prove().await?.is_some())
+        if !self.source.etcd.is_kine() || !serves {
+            return Ok(true);
+        }
+        Ok(self.prove().await?.is_some())
     }
 
     /// Returns `None` if the watch lags.
@@ -33,12 +36,16 @@ impl Following<'_, '_> {
             self.report.notice(TransferNotice::WatchLags);
             return Ok(None);
         }
+
         while self.writer.after.main < watched
             && let Some(mut changes) = self.queue.take(CALL_BYTES).map_err(FollowError::from)?
         {
             self.write(&mut changes).await?;
-            changes.changes.iter().try_for_each(|change| listing.apply(change))?;
+            for change in &changes.changes {
+                listing.apply(change)?;
+            }
         }
+
         let revision = listed.max(self.writer.after.main);
         match hash_of_copy(self.writer).await? {
             Some(copy) if copy != listing.hash()? => Err(TransferError::Differs(format!(

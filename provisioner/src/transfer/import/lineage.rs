@@ -115,7 +115,10 @@ async fn compare(source: &mut EtcdSource, writer: &mut HistoryWriter<'_>) -> Res
     // The copy may have only a part of its last revision.
     let last_revision = writer.after.main;
     let mut pages = source.pages();
-    let (mut unchanged, mut matching, mut surviving_keys) = (0, 0, 0);
+
+    let mut unchanged = 0;
+    let mut matching = 0;
+    let mut surviving_keys = 0;
     loop {
         let mut sha256 = Vec::new();
         while sha256.len() < BATCH_KEYS

@@ -51,10 +51,12 @@ impl KeyListing {
 
     /// Adds, replaces or deletes a key.
     pub(super) fn apply(&mut self, change: &PastChange) -> Result<(), SpoolError> {
-        let Some(put) = change.fields().filter(|_| !change.is_tombstone) else {
+        let put = if change.is_tombstone { None } else { change.fields() };
+        let Some(put) = put else {
             self.places.remove(&change.stored[..]);
             return Ok(());
         };
+
         self.file.write_all_at(&change.stored, self.bytes).map_err(failed(&self.dir))?;
         let length = change.stored.len();
         let listed = ListedKey { revision: change.at.main, has_ttl: put.lease > 0, offset: self.bytes, length };
@@ -93,13 +95,19 @@ impl HistorySource for KeyListing {
     async fn send(&mut self, after: Revision, pieces: Sender<Piece>) -> Result<(), TransferError> {
         let mut rest: Vec<_> = self.places.values().filter(|listed| listed.revision > after.main).collect();
         rest.sort_unstable_by_key(|listed| listed.revision);
+
         let mut rest = rest.into_iter();
         let mut piece = Piece { after, ..Piece::default() };
         while let Some(listed) = rest.next() {
             let change = self.read(listed)?;
-            let lease = lease_of(&change).and_then(|id| Some((id, kine_ttl_seconds(id.0)?)));
-            piece.leases.extend(lease.filter(|lease| !piece.leases.contains(lease)));
+            if let Some(id) = lease_of(&change)
+                && let Some(ttl_seconds) = kine_ttl_seconds(id.0)
+                && !piece.leases.contains(&(id, ttl_seconds))
+            {
+                piece.leases.push((id, ttl_seconds));
+            }
             piece.changes.push(change);
+
             if piece.is_full() || rest.len() == 0 {
                 let next = Piece { after: piece.last(), ..Piece::default() };
                 let _ = pieces.send(std::mem::replace(&mut piece, next)).await;

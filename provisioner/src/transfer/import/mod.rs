@@ -64,6 +64,7 @@ pub async fn import(
         [format!("{IMPORT_SOURCE_PREFIX}{:x}", source.etcd.cluster_id).as_bytes(), &source.selection.source()].concat();
     let prefix = source.selection.prefix.clone();
     source.fresh_survey = KeySurvey::begin(cell, &new, prefix, source.allows_several_control_planes).await?;
+
     let mut writer = match HistoryWriter::begin(cell, new, key, None, report).await {
         Err(error) if is_other_source(&error) => return Err(beside_other_copy(cell, &mut source, &name, error).await),
         begun => begun?,
@@ -80,6 +81,7 @@ pub async fn import(
             writer.discard().await;
         }
         let (queue, follower, snapshot) = read?;
+
         let base = match snapshot {
             None => None,
             Some(BaseCopy::Snapshot(mut snapshot)) => {
@@ -96,6 +98,7 @@ pub async fn import(
                 Some(Base { auth_revision: 0, end: HistoryEnd { revision, compact_revision: revision, auth: None } })
             }
         };
+
         report.step(Step::Follow).await;
         let following =
             Following { source: &mut source, writer: &mut writer, report, follower, queue, base, unseen_until: 0 };
@@ -122,6 +125,7 @@ pub async fn import(
             }
             ended => return ended,
         }
+
         writer.begin_again().await?;
     }
 }
@@ -174,6 +178,7 @@ async fn read(
     if writer.after.main > 0 {
         return Ok((queue.clone(), source.follow(WatchStart::after_change(writer.after), queue), None));
     }
+
     let revision = source.etcd.watched_revision().await?;
     let follower = source.follow(WatchStart::after_revision(revision), queue.clone());
     if source.etcd.is_kine() {
@@ -183,6 +188,7 @@ async fn read(
         listing.keep_until(revision);
         return Ok((queue, follower, Some(BaseCopy::Listing(listing, revision))));
     }
+
     let snapshot = source.snapshot(writer.cell.retry, writer.report).await?;
     let survey = source.fresh_survey.clone().of_file(Arc::clone(&snapshot)).await?;
     source.judge(&survey, writer.report)?;

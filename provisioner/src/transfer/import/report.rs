@@ -44,7 +44,9 @@ impl Distance {
     pub(super) fn text(&mut self) -> String {
         let seconds = self.rate_since.elapsed().as_secs_f64().max(0.001);
         let rate = self.changes as f64 / seconds;
-        (self.changes, self.rate_since) = (0, Instant::now());
+        self.changes = 0;
+        self.rate_since = Instant::now();
+
         let revisions = self.source.saturating_sub(self.copied).max(0);
         let behind = self.ahead.front().map_or(0, |(_, since)| since.elapsed().as_secs());
         format!("follow: at revision {}, {revisions} revisions and {behind} s behind, {rate:.0} changes/s", self.copied)

@@ -102,8 +102,9 @@ impl EtcdSource {
                 fetched => break fetched?,
             }
         };
-        let (path, selection) = (path_of(&file), self.selection.clone());
-        let history = check_file(&path, selection, self.allow_unreadable_values, report.1, report.0).await;
+
+        let path = path_of(&file);
+        let history = check_file(&path, self.selection.clone(), self.allow_unreadable_values, report.1, report.0).await;
         let history = history.map_err(|error| TransferError::Snapshot(error.into()))?;
         if !history.info().has_hash {
             report.notice(TransferNotice::Unchecked("the etcd's snapshot".to_string()));
@@ -117,9 +118,8 @@ impl EtcdSource {
         let (from, end) = if self.etcd.is_kine() {
             (KINE_KEYS.0.into(), KINE_KEYS.1.into())
         } else {
-            let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
-            end.last_mut().into_iter().for_each(|last| *last += 1);
-            (if prefix.is_empty() { vec![0].into() } else { prefix.clone() }, end.into())
+            let from = if prefix.is_empty() { vec![0].into() } else { prefix.clone() };
+            (from, end_of_prefix(prefix).into())
         };
         KeyPages { from, end, limit: PAGE_KEYS_MIN, survey: self.fresh_survey.clone() }
     }
@@ -164,10 +164,12 @@ impl EtcdSource {
         // meanwhile. A kine whose database ignores the zero byte begins with the last key again.
         let after_last = page.last().map(|last| Bytes::from([&last.key[..], &[0]].concat()));
         let Some(from) = after_last.filter(|from| *from != pages.from) else { return Ok(None) };
+
         let bytes = 1 + page.iter().map(|key| key.key.len() + key.value.len()).sum::<usize>();
         let fitting = PAGE_BYTES / bytes.div_ceil(page.len());
         pages.from = from;
         pages.limit = fitting.clamp(PAGE_KEYS_MIN, (4 * pages.limit).min(PAGE_KEYS_MAX));
+
         let mut selected = Vec::new();
         for key in page {
             pages.survey.note(&key.key, Some(&key.value));
@@ -182,7 +184,9 @@ impl EtcdSource {
         let mut pages = self.pages();
         let mut hash = Sha256::new();
         while let Some(page) = self.next_page(&mut pages, revision).await? {
-            page.iter().for_each(|key| hash_key(&mut hash, key));
+            for key in &page {
+                hash_key(&mut hash, key);
+            }
         }
         self.judge(&pages.survey, report)?;
         Ok(hash.finalize().to_vec())
@@ -197,14 +201,17 @@ impl EtcdSource {
         report: Reporter<'_>,
     ) -> Result<KeyListing, TransferError> {
         let mut listing = KeyListing::create(&self.spool)?;
-        let (mut pages, mut has_keys) = (self.pages(), false);
+        let mut pages = self.pages();
+        let mut has_keys = false;
         let on_failure = |error: &EtcdError| report.notice(TransferNotice::Retrying(error.to_string()));
         while let Some(page) = self.present_page(&mut pages, retry, on_failure).await? {
             has_keys = true;
             if !self.allow_unreadable_values {
                 self.selection.check_values(&page)?;
             }
-            page.iter().try_for_each(|key| listing.apply(key))?;
+            for key in &page {
+                listing.apply(key)?;
+            }
             report.event(ProgressEvent::State(format!("list: {} of the kine's keys", bytes(listing.bytes))));
         }
 
@@ -223,7 +230,15 @@ impl EtcdSource {
     }
 
     pub(super) fn follow(&self, after: WatchStart, queue: ChangeQueue) -> Follower {
-        let (address, selection) = (self.address.clone(), self.selection.clone());
-        Follower::start(address, self.etcd.cluster_id, selection, after, queue)
+        Follower::start(self.address.clone(), self.etcd.cluster_id, self.selection.clone(), after, queue)
     }
+}
+
+/// Returns the first key after all that begin with a prefix. It is empty if there is no such key.
+fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
+    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return Vec::new() };
+
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    end
 }
