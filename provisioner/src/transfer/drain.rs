@@ -55,6 +55,7 @@ pub async fn drain(
     {
         return Err(TransferError::SameCell(from.cell.name.clone(), cell.name.clone()));
     }
+
     report.step(Step::Mark).await;
     change(from, PlacementChange { is_cordoned: Some(true), ..PlacementChange::default() }).await?;
     report.event(ProgressEvent::Ended);
@@ -63,6 +64,7 @@ pub async fn drain(
     // Such a history would open in the drained cell, or find the tenant that it replaces gone.
     let restores = from.restores().await?.into_iter();
     staying.extend(restores.map(|restore| (restore.name.clone(), TransferError::Receiving(restore.name))));
+
     let mut tenants = from.tenants(api::ListTenantsRequest::default()).await?;
     tenants.retain(|tenant| can_leave(tenant) && staying.iter().all(|(name, _)| *name != tenant.name));
     let from = &*from;
@@ -102,12 +104,15 @@ async fn complete_moves(
     if away.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut fleet = fleet_of(from, others).await;
-    let (mut served, mut unfinished) = (BTreeSet::new(), Vec::new());
+    let mut served = BTreeSet::new();
     for cell in &mut fleet {
         let all = cell.tenants(api::ListTenantsRequest::default()).await?;
         served.extend(all.into_iter().filter(|tenant| Residence::of(tenant).is_served()).map(|tenant| tenant.name));
     }
+
+    let mut unfinished = Vec::new();
     for tenant in away.into_iter().filter(|tenant| !served.contains(&tenant.name)) {
         let is_served = fleet.len() > others.len() && complete(&mut fleet, &tenant.name, progress).await?.is_some();
         progress.event(&tenant.name, ProgressEvent::Ended);
@@ -129,6 +134,7 @@ async fn leave(
     // The cells are asked for each tenant, because the ones before have filled them.
     let cells = reach(to.map_or(others, std::slice::from_ref)).await?;
     let mut to = destination(&mut from, cells, to.is_some(), tenant, options).await?;
+
     let Moved { pause, .. } = move_tenant(&mut from, &mut to, tenant, options, progress).await?;
     let moved = TransferNotice::Moved { tenant: tenant.name.clone(), cell: to.cell.name.clone(), pause };
     Reporter(progress, &tenant.name).notice(moved);
@@ -143,14 +149,18 @@ pub async fn plan(
     to: Option<&Cell>,
     options: MoveOptions,
 ) -> Result<Vec<(api::Tenant, Result<String, TransferError>)>, TransferError> {
-    let (mut cells, mut plan) = (reach(to.map_or(others, std::slice::from_ref)).await?, Vec::new());
+    let mut cells = reach(to.map_or(others, std::slice::from_ref)).await?;
     let tenants = from.tenants(api::ListTenantsRequest::default()).await?;
+
+    let mut plan = Vec::new();
     for tenant in tenants.into_iter().filter(can_leave) {
         let chosen = destination(from, cells.clone(), to.is_some(), &tenant, options).await;
-        let (chosen, bytes) =
-            (chosen.map(|to| to.cell.name.clone()), tenant.usage.as_ref().map_or(0, |of| of.stored_bytes));
+        let chosen = chosen.map(|to| to.cell.name.clone());
+
+        let bytes = tenant.usage.as_ref().map_or(0, |of| of.stored_bytes);
         for Reached { status, .. } in cells.iter_mut().filter(|of| chosen.as_ref().ok() == Some(&of.cell.name)) {
-            (status.tenants, status.stored_bytes) = (status.tenants + 1, status.stored_bytes + bytes);
+            status.tenants += 1;
+            status.stored_bytes += bytes;
             status.disk_free_bytes = status.disk_free_bytes.saturating_sub(bytes);
         }
         plan.push((tenant, chosen));
@@ -171,12 +181,17 @@ async fn destination(
     options: MoveOptions,
 ) -> Result<CellClient, TransferError> {
     place(cells.clone())?;
-    let (mut fit, mut begun, mut unfit, retry) = (Vec::new(), Vec::new(), Vec::new(), from.retry);
+
+    let retry = from.retry;
     let client = |cell: Reached| {
         let mut cell = CellClient::from(cell);
         cell.retry = retry;
         cell
     };
+
+    let mut fit = Vec::new();
+    let mut begun = Vec::new();
+    let mut unfit = Vec::new();
     for mut cell in cells {
         match check(from, &mut client(cell.clone()), tenant, options).await {
             Ok(()) if is_named => return Ok(client(cell)),
@@ -189,6 +204,7 @@ async fn destination(
             Err(error) => unfit.push(error.to_string()),
         }
     }
+
     // An interrupted move goes on where it began.
     for cells in [begun, fit] {
         match choose(cells, Order::FewestBytes).await {

@@ -106,6 +106,7 @@ impl LiveHistory {
         let from = known.map_or(after, |(_, revision)| end_of(revision));
         let (mut kept, from) = self.backlog.lock().continue_after(from);
         let mut messages = read_history(&mut self.cell, &self.tenant, from).await?;
+
         let mut present = BTreeSet::new();
         let past = loop {
             let part = next_part(&mut messages).await?;
@@ -117,6 +118,7 @@ impl LiveHistory {
                 }
                 after = kept.last();
             }
+
             let piece = match part {
                 Part::Piece(piece) => Piece { after, ..piece },
                 Part::End(past) => break *past,
@@ -126,10 +128,12 @@ impl LiveHistory {
             after = piece.last();
             let _ = pieces.send(piece).await;
         };
+
         self.reached = Some((after, past.end.revision));
         self.end = Some(past);
-        let ended =
-            Piece { after, leases: self.leases.difference(&present).map(|id| (*id, 0)).collect(), changes: Vec::new() };
+
+        let ended_leases = self.leases.difference(&present).map(|id| (*id, 0)).collect();
+        let ended = Piece { after, leases: ended_leases, changes: Vec::new() };
         for piece in pieces_of(&ended, after) {
             let _ = pieces.send(piece).await;
         }
@@ -190,8 +194,10 @@ async fn read_history(
 ) -> Result<impl Stream<Item = Result<[Vec<u8>; 3], Status>> + use<>, Status> {
     let request = api::ReadHistoryRequest { name: tenant.to_string(), after: Some(wire_position(after)) };
     let messages = cell.client.read_history(request).await?.into_inner();
-    Ok(messages
-        .map_ok(|of| [of.piece, of.end, if of.whole_profile.is_empty() { of.profile } else { of.whole_profile }]))
+    Ok(messages.map_ok(|message| {
+        let profile = if message.whole_profile.is_empty() { message.profile } else { message.whole_profile };
+        [message.piece, message.end, profile]
+    }))
 }
 
 /// Returns the position after all changes of a revision.
@@ -230,6 +236,7 @@ async fn next_part(messages: &mut (impl Stream<Item = Result<[Vec<u8>; 3], Statu
     if end.is_empty() {
         return Ok(Part::Piece(Piece::decode(&piece.into()).map_err(|_| damaged())?));
     }
+
     let end = HistoryEnd::decode(&end.into()).map_err(|_| damaged())?;
     let profile = Profile::decode(profile.into()).map_err(|_| damaged())?;
     Ok(Part::End(Box::new(PastEnd { end, profile })))

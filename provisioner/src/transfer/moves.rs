@@ -76,6 +76,7 @@ pub async fn move_tenant(
     report.step(Step::Check).await;
     check(from, to, tenant, options).await?;
     warn_of_sharing(to, &tenant.name, progress).await;
+
     for _ in 1..ATTEMPTS_MAX {
         match attempt(from, to, tenant, report).await {
             Err(error)
@@ -94,7 +95,8 @@ fn outrun(tenant: &api::Tenant) -> TransferError {
     let keep = "lengthen --etcd-compaction-interval of its kube-apiservers, or its label tenure.dev/history-seconds";
     TransferError::Outrun(match limit_of(tenant) {
         Some(limit) => {
-            let (name, raised) = (&tenant.name, limit.saturating_mul(2));
+            let name = &tenant.name;
+            let raised = limit.saturating_mul(2);
             format!(
                 "make room for history with tenurectl tenant limits {name} --stored-bytes {raised}, and move it again; \
                  if it is far below its limit, {keep}"
@@ -145,13 +147,15 @@ async fn attempt(
     let paused = retry!(from, {
         // A failed call may still be applied later. With the same number it would pause the tenant
         // again after writes that the new cell lacks, and the move would be decided.
-        (go.number, began) = (rand::random(), Instant::now());
+        go.number = rand::random();
+        began = Instant::now();
         call!(from.pause_tenant(pause(go.number, false)))
     });
     if paused.as_ref().is_err_and(|error| !error.is_retryable()) {
         writer.discard().await;
     }
     paused?;
+
     if let Err(error) = write_rest(from, &mut writer, &mut history, tenant, signed_from_ms).await {
         // Without this the old cell goes on by itself, some seconds later.
         let _ = from.client.pause_tenant(pause(go.number, true)).await;
@@ -181,15 +185,18 @@ async fn catch_up(
     let tenant = retry!(from, from.tenant(name).await)?.unwrap_or_default();
     let usage = tenant.usage.clone().unwrap_or_default();
     let has_little_room = limit_of(&tenant).is_some_and(|limit| usage.stored_bytes > limit / 2);
+
     let mut history = LiveHistory::new(from, name);
     if has_little_room {
         history.keep_after(usage.revision);
     }
+
     for _ in 0..ROUNDS_MAX {
         let began = Instant::now();
         writer.write(&mut history).await?;
+
         // With all that was written during the move, the tenant would arrive above its limit.
-        if let Some(past) = history.end.as_ref().filter(|_| has_little_room) {
+        if has_little_room && let Some(past) = &history.end {
             let request = api::CompactRestoreRequest { id: writer.id, revision: past.end.compact_revision };
             let to = &mut *writer.cell;
             empty_if_unknown(retry!(to.compact_restore(request)))?;
@@ -212,6 +219,7 @@ async fn write_rest(
 ) -> Result<(), TransferError> {
     writer.report.step(Step::WriteRest).await;
     writer.write(history).await?;
+
     writer.report.step(Step::Await).await;
     let PastEnd { end, profile } = history.end.take().expect("a history that was sent has an end");
     let timeline = format!("{:016x}", profile.lineage(&tenant.name).timeline);
@@ -219,18 +227,27 @@ async fn write_rest(
         writer.discard().await;
         return Err(TransferError::Forked);
     }
-    let cas = |pem: &str| certificates_of(pem).into_iter().flatten().map(|der| Bytes::from(der.to_vec())).collect();
+
     let api::GetCellResponse { ca_pem, now_ms, .. } = call!(from.get_cell(api::GetCellRequest {}))?;
-    let [own, next]: [Vec<Bytes>; 2] = [cas(&ca_pem), cas(&writer.cell.status.ca_pem)];
     // The first certificate of an issuer's file signs. Version 0.1.0 may have handed out its key.
-    let own = own.into_iter().next().filter(|_| !ca_pem.contains("PRIVATE KEY"));
+    let own = if ca_pem.contains("PRIVATE KEY") { None } else { cas_in(&ca_pem).into_iter().next() };
+    let next = cas_in(&writer.cell.status.ca_pem);
     let profile = profile.moved_to(&tenant.name, (own, now_ms), (&next, signed_from_ms));
     let profile = if writer.cell.features().keeps_lineage { profile } else { profile.without_lineage() };
-    let (end, profile) = (end.encode().into(), profile.encode().into());
-    let (request, to) =
-        (api::AwaitTenantRequest { name: writer.name(), id: writer.id, end, profile }, &mut *writer.cell);
+
+    let request = api::AwaitTenantRequest {
+        name: writer.name(),
+        id: writer.id,
+        end: end.encode().into(),
+        profile: profile.encode().into(),
+    };
+    let to = &mut *writer.cell;
     call!(to.await_tenant(request))?;
     Ok(())
+}
+
+fn cas_in(pem: &str) -> Vec<Bytes> {
+    certificates_of(pem).unwrap_or_default().into_iter().map(|der| Bytes::from(der.to_vec())).collect()
 }
 
 async fn serve(to: &mut CellClient, report: Reporter<'_>) -> Result<api::Tenant, CellsError> {
@@ -250,11 +267,14 @@ pub async fn complete(
 ) -> Result<Option<(usize, api::Tenant)>, TransferError> {
     let mut found = Vec::new();
     for (at, cell) in fleet.iter_mut().enumerate() {
-        found.extend(cell.tenant(name).await?.map(|tenant| (at, tenant)));
+        if let Some(tenant) = cell.tenant(name).await? {
+            found.push((at, tenant));
+        }
     }
     if found.iter().any(|(_, tenant)| Residence::of(tenant).is_served()) {
         return Ok(None);
     }
+
     let revision = |of: &api::Tenant| of.usage.as_ref().map(|usage| usage.revision);
     for (from, left) in &found {
         for (to, there) in found.iter().filter(|(to, there)| to != from && revision(there) == revision(left)) {
@@ -264,6 +284,7 @@ pub async fn complete(
             if residence.is_proxied() && !members.iter().any(|member| residence.leads_to(&member.client_urls)) {
                 continue;
             }
+
             if Residence::of(left).leads_to(&prepare(&mut fleet[*to], name).await?.endpoints) {
                 let serve = api::ServeTenantRequest { name: name.to_string() };
                 let cell = &mut fleet[*to];

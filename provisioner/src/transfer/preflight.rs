@@ -34,11 +34,13 @@ pub async fn check(
     if from.is_same_cell(to).await {
         return Err(TransferError::SameCell(from.cell.name.clone(), to.cell.name.clone()));
     }
+
     // The old cell would refuse it too, but only after the new one has begun to receive it.
     if tenant.name == "default" {
         let refusal = tonic::Status::failed_precondition("tenant \"default\" belongs to the cell, and stays in it");
         return Err(from.cell.call_error(refusal).into());
     }
+
     gives_way(to, tenant).await?;
     to.refresh_features().await;
     let cell = to.cell.name.clone();
@@ -52,6 +54,7 @@ pub async fn check(
         let why = "it keeps no backup, and the tenant has one: start its members with --backup".to_string();
         return Err(TransferError::Unfit { cell, why }.or_flag("say --without-backup"));
     }
+
     match unreached(from, to, &tenant.name).await? {
         Some(why) => Err(TransferError::Unfit { cell, why }),
         None => Ok(()),
@@ -63,6 +66,7 @@ pub(super) async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetT
     let (key_pem, csr_der) = new_request()?;
     let request = api::PrepareMoveRequest { name: name.to_string(), csr_der };
     let prepared = retry!(to.prepare_move(request.clone()))?;
+
     Ok(api::LetTenantGoRequest {
         name: request.name,
         number: 0,
@@ -78,11 +82,13 @@ pub(super) async fn prepare(to: &mut CellClient, name: &str) -> Result<api::LetT
 async fn unreached(from: &mut CellClient, to: &mut CellClient, name: &str) -> Result<Option<String>, TransferError> {
     let to = Some(prepare(to, name).await?);
     let request = api::ForwardTenantRequest { name: name.to_string(), to, dry_run: true, ..Default::default() };
+
     for mut member in Members::beside(from).await {
         if let Err(status) = member.client.forward_tenant(request.clone()).await
             && status.code() == Code::FailedPrecondition
         {
-            let (old, why) = (&from.cell.name, status.message());
+            let old = &from.cell.name;
+            let why = status.message();
             return Ok(Some(format!("cell {old:?} has to proxy the tenant's clients to it, and {why}")));
         }
     }
@@ -123,6 +129,7 @@ fn unfit(cell: &api::GetCellResponse, tenant: &api::Tenant) -> Option<String> {
         let [free, stored] = [cell.disk_free_bytes, usage.stored_bytes].map(output::bytes);
         return Some(format!("its disk has {free} free, and the tenant stores {stored}"));
     }
+
     let [own, here, there] =
         [tenant.limits, tenant.effective_limits, cell.default_limits].map(Option::unwrap_or_default);
     let counted = |of: api::Limits| [of.stored_bytes, of.leases, of.watchers, of.connections];
@@ -132,17 +139,21 @@ fn unfit(cell: &api::GetCellResponse, tenant: &api::Tenant) -> Option<String> {
         ("watchers", usage.watchers),
         ("connections", usage.connections),
     ];
-    used.into_iter().enumerate().find_map(|(at, (flag, used))| {
+
+    for (at, (flag, used)) in used.into_iter().enumerate() {
         // 0 is no limit. A tenant that has reached its present limit is no worse off at the same.
-        let limit = counted(own)[at].or(counted(there)[at]).filter(|limit| (1..=used).contains(limit))?;
-        counted(here)[at].is_none_or(|here| here == 0 || here > limit).then(|| {
-            format!(
+        let Some(limit) = counted(own)[at].or(counted(there)[at]) else { continue };
+        let is_reached = (1..=used).contains(&limit);
+        let has_more_here = counted(here)[at].is_none_or(|here| here == 0 || here > limit);
+        if is_reached && has_more_here {
+            return Some(format!(
                 "its limit {flag} is {limit}, and the tenant uses {used}: give the tenant a limit of its own with \
                  tenurectl tenant limits {} --{flag}",
                 tenant.name
-            )
-        })
-    })
+            ));
+        }
+    }
+    None
 }
 
 /// Names the values that the tenant's clients could write in its cell, and not in the new one.
@@ -152,13 +163,16 @@ async fn too_large_values(
     tenant: &api::Tenant,
 ) -> Result<Option<String>, CellsError> {
     let own = tenant.limits.unwrap_or_default();
-    let (here, there) = (request_bytes_max(from, own).await?, request_bytes_max(to, own).await?);
+    let here = request_bytes_max(from, own).await?;
+    let there = request_bytes_max(to, own).await?;
     let Some(there) = there.filter(|there| here.is_none_or(|here| here > *there)) else { return Ok(None) };
+
     let request = api::ChangesRequest { tenant: tenant.name.clone(), ..Default::default() };
     let mut messages = match retry!(from.list_changes(request.clone())) {
         Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => return Ok(None),
         messages => messages?,
     };
+
     let mut large = LargeValues::above(there);
     while let Some(message) = messages.message().await.map_err(|status| from.cell.call_error(status))? {
         for change in message.changes {

@@ -61,26 +61,35 @@ pub enum CellNeed {
 /// Returns all that needs the cell. `others` are all other cells of the fleet. With `keeps_backup`
 /// the administrator keeps its backup, which can be read without it.
 pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -> Result<Vec<CellNeed>, CellsError> {
-    let (name, mut needs) = (cell.cell.name.clone(), Vec::new());
+    let name = cell.cell.name.clone();
+    let mut needs = Vec::new();
+
     let mut members = Members::of(&cell.cell).await?;
     let tenants = members.tenants().await?;
     needs.extend(members.unanswered.into_iter().map(CellNeed::Unanswered));
     let names: Vec<String> = tenants.iter().map(|tenant| tenant.name.clone()).collect();
+
     let received = retry!(cell, cell.restores().await)?;
     needs.extend(received.into_iter().map(|of| CellNeed::Receiving(of.name)));
+
     for tenant in tenants {
         let residence = Residence::of(&tenant);
         let api::Tenant { name: tenant, labels, usage, .. } = tenant;
         let api::Usage { keys, connections, .. } = usage.unwrap_or_default();
         if tenant == "default" {
-            needs.extend((!labels.contains_key(UNSCHEDULABLE_LABEL)).then(|| CellNeed::Open(name.clone())));
-            needs.extend((keys + connections > 0).then_some(CellNeed::Default { keys, connections }));
+            if !labels.contains_key(UNSCHEDULABLE_LABEL) {
+                needs.push(CellNeed::Open(name.clone()));
+            }
+            if keys + connections > 0 {
+                needs.push(CellNeed::Default { keys, connections });
+            }
         } else if !residence.has_left() {
             needs.push(CellNeed::Tenant { cell: name.clone(), tenant });
         } else if connections > 0 {
             needs.push(CellNeed::Clients { tenant, connections });
         }
     }
+
     needs.extend(proxies(cell, &names, others).await?);
     needs.extend(beyond_known_cells(cell, others).await?);
     if !keeps_backup {
@@ -91,7 +100,11 @@ pub async fn needs(cell: &mut CellClient, others: &[Cell], keeps_backup: bool) -
 
 /// Returns the other cells that proxy clients to the cell, which has tenants of these names.
 async fn proxies(cell: &mut CellClient, names: &[String], others: &[Cell]) -> Result<Vec<CellNeed>, CellsError> {
-    let (own, mut of_others, mut left, mut needs) = (urls(cell).await?, Vec::new(), Vec::new(), Vec::new());
+    let own = urls(cell).await?;
+
+    let mut of_others = Vec::new();
+    let mut left = Vec::new();
+    let mut needs = Vec::new();
     for other in others {
         let asked = async {
             let mut other = other.reach().await?;
@@ -104,8 +117,11 @@ async fn proxies(cell: &mut CellClient, names: &[String], others: &[Cell]) -> Re
             }
             Ok(())
         };
-        needs.extend(asked.await.err().map(|error| CellNeed::Unknown(other.name.clone(), error)));
+        if let Err(error) = asked.await {
+            needs.push(CellNeed::Unknown(other.name.clone(), error));
+        }
     }
+
     for (other, tenant) in left {
         let residence = Residence::of(&tenant);
         // An address that no cell names may be a tenant's own listener, or a former one.
@@ -123,8 +139,10 @@ async fn beyond_known_cells(cell: &mut CellClient, others: &[Cell]) -> Result<Ve
     let reached = join_all(others.iter().map(Cell::reach)).await.into_iter().flatten().map(CellClient::from);
     let witnesses = Witnesses::of_cells([cell.clone()].into_iter().chain(reached));
     let mut evidence = witnesses.ask_cells(&SummaryScope::default()).await?;
+
     let unread = evidence.cells.iter_mut().filter_map(|said| Some((said.name.clone(), said.unread.take()?)));
     let mut needs: Vec<_> = unread.map(|(name, error)| CellNeed::Unknown(name, error)).collect();
+
     for namesakes in evidence.lives().chunk_by(|one, other| one.name == other.name) {
         let mut records = namesakes.iter().flat_map(|life| life.held_as(StayEnd::Moved));
         let is_only_copy = |record: &&KnownState| record.cell.as_ref() == Some(&cell.cell.name) && !record.is_blank();
@@ -134,6 +152,7 @@ async fn beyond_known_cells(cell: &mut CellClient, others: &[Cell]) -> Result<Ve
             needs.push(CellNeed::OldData(record.stay.name.clone()));
         }
     }
+
     let now_seconds = cell.status.now_ms / 1_000;
     let is_unknown = |folder: &&FolderSummary| evidence.owner(&folder.name).is_none() && is_recent(folder, now_seconds);
     for folder in evidence.folders.iter().filter(is_unknown) {
@@ -157,14 +176,19 @@ async fn moments(cell: &mut CellClient) -> Result<Option<CellNeed>, CellsError> 
         Err(error) if is_without_backup(&error) => return Ok(None),
         backup => backup?,
     };
+
     let mut ends = BTreeMap::new();
     for tenant in backup.tenants.into_iter().filter(|tenant| tenant.name != "default") {
         // Format 1 does not tell which seconds it has.
         let of_first = if tenant.deleted_seconds == 0 { backup.until_seconds } else { tenant.deleted_seconds };
         let end = tenant.restorable.map_or(Some(of_first), |of| of.spans.last().map(|span| span.until_seconds));
         let known = ends.get(&tenant.name).copied();
-        ends.extend(end.max(known).map(|end| (tenant.name, end)));
+        if let Some(end) = end.max(known) {
+            ends.insert(tenant.name, end);
+        }
     }
-    let (folder, tenants) = (backup.cell, ends.len());
+
+    let folder = backup.cell;
+    let tenants = ends.len();
     Ok(ends.into_values().max().map(|until_seconds| CellNeed::Moments { folder, tenants, until_seconds }))
 }

@@ -25,7 +25,7 @@ pub(super) struct Backlog {
 impl Backlog {
     /// Returns the position after which it wants changes. `None`: it is full.
     pub(super) fn wanted(&self) -> Option<Revision> {
-        (self.bytes < BYTES_MAX).then_some(self.until)
+        if self.bytes < BYTES_MAX { Some(self.until) } else { None }
     }
 
     /// Adds all changes from a position that was wanted up to `until`.
@@ -42,9 +42,12 @@ impl Backlog {
         if position < self.after {
             return (Vec::new(), position);
         }
+
         let written = self.changes.partition_point(|change| change.at <= position);
         self.bytes -= self.changes.drain(..written).map(|change| bytes_of(&change)).sum::<usize>();
-        (self.after, self.until) = (position, self.until.max(position));
+
+        self.after = position;
+        self.until = self.until.max(position);
         (self.changes.iter().cloned().collect(), self.until)
     }
 }

@@ -20,23 +20,29 @@ pub async fn cancel(
     others: &[Reached],
     tenant: &api::Tenant,
 ) -> Result<Vec<String>, TransferError> {
-    let (name, mut cancelled) = (&tenant.name, Vec::new());
+    let name = &tenant.name;
+    let mut cancelled = Vec::new();
     for mut cell in others.iter().cloned().map(CellClient::from) {
         let mut had = retry!(cell, cancel_arrival(&mut cell, tenant).await)?;
+
         let copy = retry!(cell, cell.tenant(name).await)?;
         if let Some(copy) = copy.filter(|of| is_remnant_of(of, tenant) && !has_left(of)) {
             outlast_pause(home, name).await?;
-            let (name, id) = (name.clone(), copy.id);
+            let name = name.clone();
+            let id = copy.id;
             if !Residence::of(&copy).is_proxied() {
                 retry!(cell.delete_tenant(api::DeleteTenantRequest { name: name.clone(), id: Some(id) }))?;
             } else {
                 // The cell had a forwarding record before, and its clients still need that.
-                forward(&mut cell, api::ForwardTenantRequest { name, id, drop_data: true, ..Default::default() })
-                    .await?;
+                let request = api::ForwardTenantRequest { name, id, drop_data: true, ..Default::default() };
+                forward(&mut cell, request).await?;
             }
             had = true;
         }
-        cancelled.extend(had.then(|| cell.cell.name.clone()));
+
+        if had {
+            cancelled.push(cell.cell.name.clone());
+        }
     }
     Ok(cancelled)
 }
@@ -50,8 +56,10 @@ pub async fn abandon(home: &mut CellClient, name: &str) -> Result<(), TransferEr
 /// Pauses the tenant and resumes it. That succeeds only once every earlier pause is given up, and a
 /// move is decided only within its own pause.
 async fn outlast_pause(home: &mut CellClient, name: &str) -> Result<(), CellsError> {
-    let (number, mut failures) = (rand::random(), 0);
+    let number = rand::random();
     let request = |resume| api::PauseTenantRequest { name: name.to_string(), number, resume };
+
+    let mut failures = 0;
     loop {
         match call!(home.pause_tenant(request(false))) {
             Err(error)
@@ -60,5 +68,6 @@ async fn outlast_pause(home: &mut CellClient, name: &str) -> Result<(), CellsErr
             paused => break drop(paused?),
         }
     }
+
     retry!(home.pause_tenant(request(true))).map(drop)
 }

@@ -28,20 +28,24 @@ pub async fn settle(fleet: &[CellClient], names: &[String], progress: &dyn Progr
     for name in names {
         let report = Reporter(progress, name);
         report.step(Step::Forward).await;
+
         let mut found = Vec::new();
         for mut cell in fleet.iter().cloned() {
             cell.refresh_features().await;
             match retry!(cell, cell.tenant(name).await) {
-                Ok(tenant) => found.extend(tenant.map(|tenant| (cell, tenant))),
+                Ok(Some(tenant)) => found.push((cell, tenant)),
+                Ok(None) => {}
                 Err(error) => report.notice(TransferNotice::NotSettled(name.clone(), Box::new(error.into()))),
             }
         }
+
         let (served, left): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|(_, tenant)| Residence::of(tenant).is_served());
         for (mut old, record) in left.into_iter().filter(|(_, tenant)| Residence::of(tenant).is_proxied()) {
             // With two such cells it is not known which one the clients belong to.
             let homes: Vec<_> = served.iter().filter(|(_, tenant)| is_remnant_of(&record, tenant)).collect();
             let [(home, tenant)] = homes[..] else { continue };
+
             let results = [
                 point(&mut old, &record, home.clone(), tenant).await,
                 drop_data(&mut old, &record, home.clone(), tenant, &mut waits).await,
@@ -50,6 +54,7 @@ pub async fn settle(fleet: &[CellClient], names: &[String], progress: &dyn Progr
                 report.notice(TransferNotice::NotSettled(name.clone(), Box::new(error)));
             }
         }
+
         report.event(ProgressEvent::Ended);
     }
 }
@@ -64,6 +69,7 @@ async fn point(
     if has_moved_on(&mut home, tenant).await? {
         return Ok(());
     }
+
     forward(old, api::ForwardTenantRequest { name: record.name.clone(), id: record.id, to, ..Default::default() }).await
 }
 
@@ -84,25 +90,32 @@ async fn drop_data(
     if !has_left(record) {
         return Ok(());
     }
+
     let is_needed = !is_empty(record) && old.features().updates_forwarding;
-    while is_needed && !is_safe(&home, tenant).await {
-        if !home.retry.allows(waits).await {
-            return Err(TransferError::NotBackedUp(home.cell.name.clone()));
+    if is_needed {
+        while !is_safe(&home, tenant).await {
+            if !home.retry.allows(waits).await {
+                return Err(TransferError::NotBackedUp(home.cell.name.clone()));
+            }
+        }
+        *waits = 0;
+
+        // The record may have later writes than that backup, if the tenant has passed through
+        // again.
+        if has_moved_on(&mut home, tenant).await? {
+            return Ok(());
         }
     }
-    *waits = if is_needed { 0 } else { *waits };
-    // The record may have later writes than that backup, if the tenant has passed through again.
-    if is_needed && has_moved_on(&mut home, tenant).await? {
-        return Ok(());
-    }
-    let (name, id) = (record.name.clone(), record.id);
-    forward(old, api::ForwardTenantRequest { name, id, drop_data: true, ..Default::default() }).await
+
+    let request =
+        api::ForwardTenantRequest { name: record.name.clone(), id: record.id, drop_data: true, ..Default::default() };
+    forward(old, request).await
 }
 
 /// Returns whether a tenant needs its old data no more. Some members may run without the backup.
 async fn is_safe(home: &CellClient, tenant: &api::Tenant) -> bool {
-    let (request, mut keeps_none) =
-        (api::GetBackupRequest { tenant: tenant.name.clone(), without_tenants: false }, true);
+    let request = api::GetBackupRequest { tenant: tenant.name.clone(), without_tenants: false };
+    let mut keeps_none = true;
     for mut member in Members::beside(home).await {
         match call!(member.get_backup(request.clone())) {
             Ok(backup) if backup.tenants.iter().any(|of| of.id == tenant.id && !of.copied_seconds.is_empty()) => {
@@ -118,6 +131,7 @@ pub(super) async fn forward(old: &mut CellClient, request: api::ForwardTenantReq
     if !old.features().updates_forwarding {
         return Err(TransferError::OldRelease(old.cell.name.clone()));
     }
+
     match retry!(old.forward_tenant(request.clone())) {
         // It has another id: the data is gone already, or the tenant has come back.
         Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => Ok(()),
@@ -132,7 +146,11 @@ pub(super) async fn forward(old: &mut CellClient, request: api::ForwardTenantReq
 pub async fn remnants(others: Vec<Reached>, tenant: &api::Tenant) -> Result<Vec<(Reached, api::Tenant)>, CellsError> {
     let mut all = Vec::new();
     for mut cell in others {
-        all.extend(cell.tenant(&tenant.name).await?.filter(|of| is_remnant_of(of, tenant)).map(|of| (cell, of)));
+        if let Some(found) = cell.tenant(&tenant.name).await?
+            && is_remnant_of(&found, tenant)
+        {
+            all.push((cell, found));
+        }
     }
     Ok(all)
 }
@@ -148,24 +166,29 @@ pub async fn delete_everywhere(
     tenant: &api::Tenant,
     progress: &dyn Progress,
 ) -> Result<(), CellsError> {
-    let (mut home, name) = (home.clone(), &tenant.name);
+    let mut home = home.clone();
+    let name = &tenant.name;
     let moved = |cell: &Reached| {
         let text =
             format!("tenant {name:?} has moved or was replaced meanwhile, and is not deleted: look, and try again");
         cell.cell.call_error(tonic::Status::aborted(text))
     };
     let is_served = |tenant: &api::Tenant| Residence::of(tenant).is_served();
+
     let is_other = |now: api::Tenant| now.id != tenant.id || is_served(&now) != is_served(tenant);
     if home.tenant(name).await?.is_some_and(is_other) {
         return Err(moved(&home));
     }
-    let delete = |id| api::DeleteTenantRequest { name: name.clone(), id: Some(id) };
+
     // A restore may have put the tenant into two cells. Only this copy is to go then.
-    let (mut twins, mut lives_on) = (Vec::new(), false);
+    let mut lives_on = false;
     for mut cell in others.iter().cloned() {
         lives_on |=
             cell.tenant(name).await?.is_some_and(|twin| is_served(&twin) && twin.created_at_ms == tenant.created_at_ms);
     }
+
+    let delete = |id| api::DeleteTenantRequest { name: name.clone(), id: Some(id) };
+    let mut twins = Vec::new();
     for mut cell in others.iter().cloned() {
         if !lives_on {
             cancel_arrival(&mut cell, tenant).await?;
@@ -180,6 +203,7 @@ pub async fn delete_everywhere(
         }
     }
     call!(home.delete_tenant(delete(tenant.id)))?;
+
     // A move may have been decided since the first look.
     for mut cell in others.into_iter().filter(|cell| !twins.contains(&cell.cell.name)) {
         if cell.tenant(name).await?.is_some_and(|of| of.created_at_ms == tenant.created_at_ms) {

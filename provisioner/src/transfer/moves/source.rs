@@ -8,7 +8,8 @@ use crate::transfer::writer;
 /// Returns the text for a tenant as it is now, and the one of version 0.1.0 if that may be
 /// continued.
 pub(super) fn of(from: &Reached, tenant: &api::Tenant) -> (String, Option<String>) {
-    let (cluster, id) = (from.status.cluster_id, tenant.id);
+    let cluster = from.status.cluster_id;
+    let id = tenant.id;
     match tenant.lineage.as_ref().filter(|lineage| !lineage.parent.is_empty()) {
         // Cells that were made by the same flags have the same id, so the tenant's age counts too.
         None => {

@@ -48,11 +48,13 @@ pub async fn take_over_with(
         let advice = "say --without-backup, and repeat the tenant's latest revocations";
         return Err(TransferError::from(unread).or_flag(advice));
     }
+
     if let Some(life) = plan_take_over(&evidence, name, &to.cell.name)? {
         prepare(to, &witnesses, &life).await?;
     }
     let twins = marked_twins(to, fleet, name).await?;
     let mut tenant = serve(to, report).await?;
+
     let suspend = api::SetTenantStateRequest { name: name.to_string(), state: api::State::Suspended.into() };
     if twins.iter().any(|twin| twin.is_in_doubt) {
         if tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {
@@ -63,9 +65,11 @@ pub async fn take_over_with(
         tenant = retry!(to.set_tenant_state(suspend.clone()))?.tenant.unwrap_or_default();
         report.notice(TransferNotice::InDoubt(name.to_string()));
     }
+
     for Twin { mut cell, .. } in twins {
         retry!(cell.set_tenant_state(suspend.clone()))?;
         report.notice(TransferNotice::TwinSuspended(name.to_string(), cell.cell.name.clone()));
+
         let remove_labels = vec![TWIN_LABEL.to_string()];
         let unmark = api::UpdateTenantRequest { name: name.to_string(), remove_labels, ..Default::default() };
         retry!(cell.update_tenant(unmark.clone()))?;
@@ -86,7 +90,9 @@ async fn marked_twins(to: &mut CellClient, fleet: &[CellClient], name: &str) -> 
     for mut cell in fleet.iter().cloned() {
         let found = retry!(cell, cell.tenant(name).await)?.and_then(|mut twin| twin.labels.remove(TWIN_LABEL));
         let marked = [false, true].into_iter().find(|is_in_doubt| found == Some(mark(to, &copy, *is_in_doubt)));
-        twins.extend(marked.map(|is_in_doubt| Twin { cell, is_in_doubt }));
+        if let Some(is_in_doubt) = marked {
+            twins.push(Twin { cell, is_in_doubt });
+        }
     }
     Ok(twins)
 }
@@ -98,11 +104,13 @@ async fn prepare(to: &mut CellClient, witnesses: &Witnesses, life: &TenantLife<'
     if to.features().is_current {
         retry!(to.adopt_cell(api::AdoptCellRequest { records: vec![revocations.encode().into()] }))?;
     }
+
     let Some((_, copy)) = life.held.iter().find(|(state, _)| state.cell.as_ref() == Some(&to.cell.name)) else {
         return Ok(());
     };
     for (state, twin) in life.held.iter().filter(|(state, _)| state.end() == StayEnd::Open) {
         let Some(mut cell) = state.cell.as_ref().and_then(|cell| witnesses.cell(cell)).cloned() else { continue };
+
         // Nothing tells which of the two has the later CAs.
         let is_in_doubt = twin.trusted_ca_pem != copy.trusted_ca_pem || twin.state() == api::State::Suspended;
         let labels = [(TWIN_LABEL.to_string(), mark(to, copy, is_in_doubt))].into();
