@@ -69,6 +69,7 @@ impl FileHistory {
         let mut changes = self.file.changes(Some(position).filter(|at| at.main > 0));
         let mut after = after;
         let mut unsent = UnsentLeases::default();
+
         std::iter::from_fn(move || {
             let mut piece = Piece { after, ..Piece::default() };
             while !piece.is_full()
@@ -80,6 +81,7 @@ impl FileHistory {
                     Err(error) => return Some(Err(error.into())),
                 }
             }
+
             while !piece.is_full()
                 && let Some(change) = changes.next()
             {
@@ -92,9 +94,10 @@ impl FileHistory {
                     Err(error) => return Some(Err(error)),
                 }
             }
+
             after = piece.last();
             let is_empty = piece.leases.is_empty() && piece.changes.is_empty();
-            (!is_empty).then_some(Ok(piece))
+            if is_empty { None } else { Some(Ok(piece)) }
         })
     }
 
@@ -111,7 +114,8 @@ impl FileHistory {
         for change in self.file.changes(None) {
             let Some(change) = past_change(change?)? else { continue };
             let fields = change.fields().ok_or(RestoreError::Change(change.at.main))?;
-            visit(fields.key, (!change.is_tombstone).then_some(fields.value));
+            let value = if change.is_tombstone { None } else { Some(fields.value) };
+            visit(fields.key, value);
         }
         Ok(())
     }
@@ -134,19 +138,24 @@ impl FileHistory {
     /// [`RestoreError`].
     pub fn end(&self, bump: Option<u64>) -> Result<HistoryEnd, RestoreError> {
         let FileInfo { revision, compact_revision, are_users_enabled, auth_revision, .. } = *self.info();
-        let (mut users, mut roles) = (Vec::new(), Vec::new());
+
+        let mut users = Vec::new();
         for user in self.file.users() {
             let user = user?;
             users.push((user.name, user.password, user.roles.into_iter().collect()));
         }
+
+        let mut roles = Vec::new();
         for role in self.file.roles() {
             let role = role?;
             let permissions = role.permissions.into_iter();
             let permissions = permissions.map(|of| (of.key, of.range_end, PermissionKind(of.kind))).collect();
             roles.push((role.name, permissions));
         }
+
         let has_auth = self.selection.is_all() && (are_users_enabled || !users.is_empty() || !roles.is_empty());
-        let auth = has_auth.then(|| Auth::arrived(are_users_enabled, auth_revision, users, roles)).transpose()?;
+        let auth = if has_auth { Some(Auth::arrived(are_users_enabled, auth_revision, users, roles)?) } else { None };
+
         let (revision, compact_revision) = match bump {
             None => (revision, compact_revision),
             Some(bump) => {

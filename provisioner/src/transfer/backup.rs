@@ -66,8 +66,14 @@ impl BackupReader {
     pub async fn of_cell(mut cell: CellClient) -> Result<Self, CellsError> {
         let backup =
             call!(cell.get_backup(api::GetBackupRequest { tenant: "default".to_string(), without_tenants: false }))?;
-        let (via, name, until_seconds) = (Via::Cell(Box::new(cell)), backup.cell, backup.until_seconds);
-        Ok(BackupReader { via, name, other_folders: Vec::new(), stay: None, until_seconds, reach: Arc::default() })
+        Ok(BackupReader {
+            via: Via::Cell(Box::new(cell)),
+            name: backup.cell,
+            other_folders: Vec::new(),
+            stay: None,
+            until_seconds: backup.until_seconds,
+            reach: Arc::default(),
+        })
     }
 
     /// Returns a reader whose tenants share one listing of the backup, as it is now. A cell
@@ -102,7 +108,7 @@ impl BackupReader {
 
     /// Has the cell read one folder of its store.
     pub(super) fn in_folder(self, folder: &str) -> Self {
-        let other_folders = Vec::from_iter((self.name != folder).then(|| folder.to_string()));
+        let other_folders = if self.name == folder { Vec::new() } else { vec![folder.to_string()] };
         BackupReader { other_folders, name: folder.to_string(), ..self }
     }
 
@@ -166,18 +172,18 @@ impl BackupReader {
                 whole.past("default", Until::Newest).await.ok()?.facts.newest.labels.remove(CLOCK_OFF_LABEL)
             }
         };
+
         let fault = ClockFaults::of_label(label.as_ref()).at(seconds)?;
         Some(TransferNotice::ClockWasOff { seconds, ahead_seconds: fault.ahead_seconds })
     }
 
     /// Finds a tenant as it was. Nothing is written for that.
     pub async fn past(&self, tenant: &str, until: Until) -> Result<PastHistory, TransferError> {
-        let (backup, tenant, facts) = (self.clone(), tenant.to_string(), PastFacts::default());
         let mut past = PastHistory {
-            backup,
-            tenant,
+            backup: self.clone(),
+            tenant: tenant.to_string(),
             until,
-            facts,
+            facts: PastFacts::default(),
             reading: Reading::Relayed,
             keeps_history: true,
             guards: Guards::default(),
@@ -310,6 +316,7 @@ impl PastHistory {
             Via::Store(backup) => [vec![backup.name().to_string()], backup.former_folders()].concat(),
             Via::Cell(_) => self.backup.other_folders.clone(),
         };
+
         api::RestoreFromBackupRequest {
             tenant: self.tenant.clone(),
             at_seconds,
@@ -325,30 +332,32 @@ impl PastHistory {
         let cell = match &mut self.backup.via {
             Via::Store(backup) => {
                 let found = backup.find(&self.tenant, self.until).await?;
-                (self.facts, self.reading) = (found.facts.clone(), Reading::Found(found.into()));
+                self.facts = found.facts.clone();
+                self.reading = Reading::Found(found.into());
                 return Ok(());
             }
             Via::Cell(cell) => cell,
         };
+
         match until_done(cell, &request, self.backup.stay).await {
-            Ok(found) => (self.facts, self.reading) = (facts_of(found)?, Reading::ByCell),
+            Ok(found) => {
+                self.facts = facts_of(found)?;
+                self.reading = Reading::ByCell;
+            }
             Err(status) if AdminRefusal::of(&status) == AdminRefusal::UnknownCall && self.backup.stay.is_none() => {
-                let all = call!(
-                    cell.get_backup(api::GetBackupRequest { tenant: self.tenant.clone(), without_tenants: false })
-                )?
-                .tenants;
-                self.until =
-                    if self.until == Until::Newest { Until::Seconds(self.backup.until_seconds) } else { self.until };
+                let listing = api::GetBackupRequest { tenant: self.tenant.clone(), without_tenants: false };
+                let all = call!(cell.get_backup(listing))?.tenants;
+                if self.until == Until::Newest {
+                    self.until = Until::Seconds(self.backup.until_seconds);
+                }
+
                 // Only the end of the history has the settings. Its pieces are dropped.
                 self.send(Revision { main: i64::MAX, sub: 0 }, mpsc::channel(1).0).await?;
+
+                let source =
+                    SourceName { folder: &self.backup.name, tenant: &self.tenant, copy: None, until: self.until };
                 self.facts = PastFacts {
-                    source: SourceName {
-                        folder: &self.backup.name,
-                        tenant: &self.tenant,
-                        copy: None,
-                        until: self.until,
-                    }
-                    .to_string(),
+                    source: source.to_string(),
                     newest: self.end.take().expect("a history that was sent has an end").profile,
                     newest_revision: all.iter().map(|of| of.revision).max().unwrap_or(0),
                     is_deleted: all.iter().all(|of| of.deleted_seconds != 0),
@@ -385,7 +394,8 @@ impl PastHistory {
     /// Returns whether another source is an earlier attempt at the same restore. It may have read
     /// another copy, or was begun by version 0.1.0, so it cannot be continued.
     pub(super) fn repeats(&self, other: &[u8]) -> bool {
-        let (other, name) = (String::from_utf8_lossy(other), &self.tenant);
+        let other = String::from_utf8_lossy(other);
+        let name = &self.tenant;
         let uid = format!("{:032x}", self.facts.newest.lineage(name).uid);
         SourceName::parse(other.trim_end_matches(COMPACTED)).is_some_and(|other| {
             [&uid[..], name].contains(&other.tenant) && [Until::Newest, other.until].contains(&self.until)
@@ -398,12 +408,14 @@ impl PastHistory {
         if !self.prefers_cell || self.backup.reach.is_none.load(Ordering::Relaxed) {
             return false;
         }
+
         let mut found = until_done(writer.cell, &self.request(), self.backup.stay).await;
         if found.as_ref().is_err_and(is_retryable) {
             writer.cell.reconnect().await;
             found = until_done(writer.cell, &self.request(), self.backup.stay).await;
         }
         self.backup.reach.is_none.fetch_or(found.as_ref().is_err_and(is_retryable), Ordering::Relaxed);
+
         let why = match found {
             Ok(found) if self.is_same(&found) => return true,
             Ok(_) => OTHER_STATE.to_string(),
@@ -439,6 +451,7 @@ impl PastHistory {
             (Reading::Found(_), _) => self.is_in_reach(writer).await,
             _ => false,
         };
+
         if is_by_cell {
             match self.write_by_cell(writer).await {
                 // This program has to meet a damaged object itself, to find a way around it.
@@ -453,14 +466,20 @@ impl PastHistory {
                 written => return written,
             }
         }
+
         writer.write(self).await?;
         Ok(self.end.take().expect("a history that was sent has an end"))
     }
 
     async fn write_by_cell(&self, writer: &mut HistoryWriter<'_>) -> Result<PastEnd, TransferError> {
-        let (source, keeps_history) = (self.facts.source.clone(), self.keeps_history);
-        let (request, mut failures) =
-            (api::RestoreFromBackupRequest { id: writer.id, source, keeps_history, ..self.request() }, 0);
+        let request = api::RestoreFromBackupRequest {
+            id: writer.id,
+            source: self.facts.source.clone(),
+            keeps_history: self.keeps_history,
+            ..self.request()
+        };
+
+        let mut failures = 0;
         loop {
             let error = match until_done(writer.cell, &request, self.backup.stay).await {
                 Ok(done) if matches!(self.reading, Reading::Found(_)) && !self.is_same(&done) => {
@@ -468,10 +487,12 @@ impl PastHistory {
                 }
                 Ok(done) => {
                     let end = HistoryEnd::decode(&done.end.into()).map_err(|_| newer())?;
-                    return Ok(PastEnd { end, profile: Profile::decode(done.profile.into()).map_err(|_| newer())? });
+                    let profile = Profile::decode(done.profile.into()).map_err(|_| newer())?;
+                    return Ok(PastEnd { end, profile });
                 }
                 Err(status) => TransferError::Backup(status),
             };
+
             if !error.is_retryable() {
                 return Err(error);
             }
@@ -534,15 +555,20 @@ impl HistorySource for PastHistory {
                     at_revision,
                     after: Some(wire_position(after)),
                 });
-                if let (Reading::ByCell, Ok(source)) = (&self.reading, self.facts.source.parse()) {
+                if matches!(self.reading, Reading::ByCell)
+                    && let Ok(source) = self.facts.source.parse()
+                {
                     request.metadata_mut().insert(tenure_admin_api::SOURCE_METADATA, source);
                 }
+
                 let messages = if folders.is_empty() {
                     cell.client.read_backup(request).await
                 } else {
-                    let (read, source) = (Some(request.into_inner()), self.facts.source.clone());
+                    let read = Some(request.into_inner());
+                    let source = self.facts.source.clone();
                     cell.client.read_folder(api::ReadFolderRequest { read, folders, source }).await
                 };
+
                 let messages = messages.map_err(TransferError::Backup)?.into_inner();
                 let messages = messages.map_ok(|of| [of.piece, of.end, of.profile]);
                 self.end = Some(relay(messages, &pieces).await.map_err(TransferError::Backup)?);

@@ -56,6 +56,7 @@ pub async fn whole_cell(
     let cells = [cell.clone()].into_iter().chain(others.into_iter().map(CellClient::from)).collect();
     let mut evidence = Witnesses { cells, store: Some(backup.as_ref().clone()) }.ask::<TransferError>(None).await?;
     evidence.require_folders(Some(&cell.cell.name))?;
+
     let wish = CellWish { at_seconds: how.at_seconds, allows_stale: false };
     let plan = plan(&evidence, &cell.cell.name, backup, wish, progress).await?;
     carry_out(cell, backup, plan, how, progress).await
@@ -77,10 +78,12 @@ pub async fn plan(
     if wish.at_seconds > Some(until_seconds) {
         return Err(TransferError::BackupEnds(until_seconds));
     }
+
     let mut names = backup.tenants(wish.at_seconds).await?;
     if names.is_empty() {
         return Err(TransferError::BackupEmpty(wish.at_seconds.unwrap_or(until_seconds)));
     }
+
     let target = evidence.cell(cell).ok_or_else(|| CellsError::NoCell(cell.to_string()))?;
     let folder = evidence.folder(backup.name()).ok_or_else(|| ArchiveError::NoCell(backup.name().to_string()))?;
     let created_later: Vec<String> = backup.tenants(None).await?.difference(&names).cloned().collect();
@@ -88,13 +91,18 @@ pub async fn plan(
         names.remove(&forwarded.name);
     }
     let plan = plan_cell(evidence, target, folder, &names, wish)?;
+
     let of_clock = match wish.at_seconds {
         Some(seconds) => BackupReader::in_store(backup.clone()).await?.clock_warning(seconds).await,
         None => None,
     };
-    let notices = created_later.into_iter().map(TransferNotice::CreatedLater).chain(of_clock);
-    let notices = notices.chain(plan.keeps_settings.then(|| TransferNotice::KeepsSettings(cell.to_string())));
-    for notice in notices.chain(TransferNotice::of_evidence(evidence, cell, &folder.name)) {
+    let mut notices: Vec<_> = created_later.into_iter().map(TransferNotice::CreatedLater).collect();
+    notices.extend(of_clock);
+    if plan.keeps_settings {
+        notices.push(TransferNotice::KeepsSettings(cell.to_string()));
+    }
+    notices.extend(TransferNotice::of_evidence(evidence, cell, &folder.name));
+    for notice in notices {
         Reporter(progress, "cell").notice(notice);
     }
     Ok(plan)
@@ -105,11 +113,17 @@ async fn require_newest_copy(evidence: &Evidence, backup: &StoredBackup) -> Resu
     let (Some(newest), Some(cell)) = (evidence.folder(backup.name()), evidence.reader(backup.name())) else {
         return Ok(());
     };
+
     // The backup may have been opened before the evidence was gathered.
     let until_seconds = backup.again().span().await?.restorable_until;
     if until_seconds < newest.until_seconds {
-        let (folder, cell, newer_seconds) = (newest.name.clone(), cell.name.clone(), newest.until_seconds);
-        return Err(LifeError::OlderFolder { folder, until_seconds, cell, newer_seconds }.into());
+        let older = LifeError::OlderFolder {
+            folder: newest.name.clone(),
+            until_seconds,
+            cell: cell.name.clone(),
+            newer_seconds: newest.until_seconds,
+        };
+        return Err(older.into());
     }
     Ok(())
 }
@@ -128,8 +142,10 @@ pub async fn is_rehearsal(
     allows_running: bool,
     progress: &dyn Progress,
 ) -> Result<bool, TransferError> {
-    let (report, folders) = (Reporter(progress, "cell"), plan.folders());
+    let report = Reporter(progress, "cell");
+    let folders = plan.folders();
     let target = evidence.cell(cell).ok_or_else(|| CellsError::NoCell(cell.to_string()))?;
+
     let mut shares_store = target.has_read(&plan.folder);
     if let (Some(store), Some(own)) = (&witnesses.store, &target.folder) {
         shares_store |= store.folder_names().await?.contains(own);
@@ -137,6 +153,7 @@ pub async fn is_rehearsal(
     if allows_running && !shares_store {
         return Ok(true);
     }
+
     report.notice(TransferNotice::ChecksRest(folders.join(" or ")));
     match witnesses.require_rest::<TransferError>(evidence, &folders).await {
         Err(TransferError::Life(LifeError::StillWritten(folder))) if shares_store => {
@@ -163,22 +180,28 @@ pub async fn carry_out(
     progress: &dyn Progress,
 ) -> Result<Rebuilt, TransferError> {
     let span = backup.span().await?;
-    let (whole, written) = (span.restorable_until, span.written_until);
+    let whole = span.restorable_until;
+    let written = span.written_until;
     let mut rebuilt = Rebuilt { seconds: how.at_seconds.unwrap_or(whole), ..Rebuilt::default() };
     if written != whole && (how.at_seconds.is_none() || backup.may_lack_settings().await?) {
         rebuilt.left_out.push(TransferError::BackupIncomplete { whole, written });
     }
+
     if let Err(lost) = backup.require_deleted_names().await {
         let what = "read the names of deleted tenants, whose certificates would open a new tenant of such a name";
         rebuilt.left_out.push(TransferError::from(lost).during(what));
     }
+
     rebuilt.left_out.extend(adopt(&mut cell.clone(), backup.records().await?, &plan, progress).await?);
+
     let own = BackupReader::in_store(backup.clone()).await?;
-    let (mut wanted, mut later) = (Vec::new(), BTreeMap::new());
+    let mut later = BTreeMap::new();
     for folder in plan.later_folders {
         let reader = BackupReader::in_store(StoredBackup::open(backup, &folder).await?).await?;
         later.insert(folder, reader);
     }
+
+    let mut wanted = Vec::new();
     for (name, state, step) in plan.tenants {
         let reader = state.and_then(|state| later.get(&state.folder)).unwrap_or(&own);
         match step {
@@ -187,6 +210,7 @@ pub async fn carry_out(
             RestoreStep::LeaveOut(why) => rebuilt.left_out.push(why.into()),
         }
     }
+
     let clock = CellClock::read(&mut cell.clone()).await?;
     let restore = |(name, reader, guards): (String, BackupReader, Guards)| async move {
         let restored = one_tenant(&mut cell.clone(), &reader, guards, clock, how, Reporter(progress, &name)).await;
@@ -195,11 +219,14 @@ pub async fn carry_out(
     };
     let mut results: Vec<_> = stream::iter(wanted).map(restore).buffer_unordered(TENANTS_TOGETHER).collect().await;
     results.sort_by(|(one, _), (other, _)| one.cmp(other));
+
     for (name, result) in results {
         match result {
             Ok((tenant, seconds)) => {
                 rebuilt.tenants.push(tenant);
-                rebuilt.left_out.extend(seconds.map(|at| TransferError::Older { name, at }));
+                if let Some(at) = seconds {
+                    rebuilt.left_out.push(TransferError::Older { name, at });
+                }
             }
             Err(error) => rebuilt.left_out.push(TransferError::Restore(name, error.into())),
         }
@@ -215,6 +242,7 @@ async fn adopt(
     progress: &dyn Progress,
 ) -> Result<Vec<TransferError>, TransferError> {
     progress.step("cell", Step::Adopt).await;
+
     if plan.has_other_ca {
         // The cell would list those certificates as valid.
         records.retain(|record| !matches!(record, CellRecord::Issued(..)));
@@ -228,11 +256,9 @@ async fn adopt(
             CellRecord::Defaults(_) | CellRecord::Access(_) | _ => false,
         });
     }
-    let has_left = |record: &CellRecord| {
-        let CellRecord::Tenant(name, profile) = record else { return None };
-        profile.has_left().then(|| name.clone())
-    };
-    let moved: Vec<String> = records.iter().filter_map(has_left).collect();
+
+    let moved: Vec<String> = records.iter().filter_map(name_if_moved).collect();
+
     let mut left_out = Vec::new();
     for records in batches(records) {
         let request = api::AdoptCellRequest { records: records.iter().map(|record| record.encode().into()).collect() };
@@ -246,6 +272,7 @@ async fn adopt(
         }
     }
     Reporter(progress, "cell").event(ProgressEvent::Ended);
+
     for name in moved {
         match cell.tenant(&name).await? {
             Some(tenant) if !Residence::of(&tenant).is_served() => {
@@ -255,6 +282,11 @@ async fn adopt(
         }
     }
     Ok(left_out)
+}
+
+fn name_if_moved(record: &CellRecord) -> Option<String> {
+    let CellRecord::Tenant(name, profile) = record else { return None };
+    if profile.has_left() { Some(name.clone()) } else { None }
 }
 
 /// Returns the tenant, and its second if that is earlier than the one asked for.
@@ -272,6 +304,7 @@ async fn one_tenant(
     if past.facts.newest.has_left() {
         return Err(TransferError::HasLeft);
     }
+
     // A deleted customer could sign new certificates with a CA of its own.
     let mut newest = past.facts.newest.clone();
     guards.apply_to(&mut newest);
@@ -279,6 +312,7 @@ async fn one_tenant(
     past.guards = guards;
     past.prefers_cell = true;
     past.target_clock = Some(clock);
+
     // It may be back from a later folder of the same cell.
     let takes_later = how.at_seconds.is_none() && !how.replaces_data;
     let is_wanted = |seconds: i64| seconds == past.facts.seconds || (takes_later && seconds > past.facts.seconds);
@@ -287,6 +321,7 @@ async fn one_tenant(
             && tenant.lineage.as_ref().is_none_or(|lineage| is_wanted(lineage.restored_seconds))
     };
     let is_own_record = |tenant: &api::Tenant| Residence::of(tenant).has_left() && is_same(tenant, &past.facts);
+
     let tenant = match retry!(cell, cell.tenant(name).await)? {
         // It opens in two steps, in a cell of version 0.1.0 or in the place of its record.
         Some(tenant)
@@ -307,5 +342,8 @@ async fn one_tenant(
             from_backup(cell, new, &mut past, comeback, report.0).await?
         }
     };
-    Ok((tenant, (past.facts.is_older && how.at_seconds.is_none()).then_some(past.facts.seconds)))
+
+    let is_older = past.facts.is_older && how.at_seconds.is_none();
+    let older_seconds = if is_older { Some(past.facts.seconds) } else { None };
+    Ok((tenant, older_seconds))
 }

@@ -23,12 +23,22 @@ pub async fn clone_tenant(
     progress: &dyn Progress,
 ) -> Result<api::Tenant, TransferError> {
     let NewTenant { name, limits, labels, replace } = new;
-    let (report, total) = (Reporter(progress, &name), from.usage.as_ref().map_or(0, |usage| usage.stored_bytes));
+    let report = Reporter(progress, &name);
+    let total = from.usage.as_ref().map_or(0, |usage| usage.stored_bytes);
+
     report.step(Step::Check).await;
     warn_of_sharing(cell, &name, progress).await;
+
     report.step(Step::Write).await;
-    let (from, limits, mut asked) = (from.name.clone(), Some(limits), cell.clone());
-    let request = api::CloneTenantRequest { from, name: name.clone(), at_revision, limits, labels, replace };
+    let mut asked = cell.clone();
+    let request = api::CloneTenantRequest {
+        from: from.name.clone(),
+        name: name.clone(),
+        at_revision,
+        limits: Some(limits),
+        labels,
+        replace,
+    };
     let copy = async {
         loop {
             if let Some(tenant) = retry!(cell.clone_tenant(request.clone()))?.tenant {
@@ -36,15 +46,21 @@ pub async fn clone_tenant(
             }
         }
     };
+
     let poll = async {
         loop {
             tokio::time::sleep(POLL_PERIOD).await;
             match asked.restores().await {
-                Ok(all) => all.iter().filter(|of| of.name == name).for_each(|of| report.bytes(of.stored_bytes, total)),
+                Ok(all) => {
+                    for restore in all.iter().filter(|restore| restore.name == name) {
+                        report.bytes(restore.stored_bytes, total);
+                    }
+                }
                 Err(_) => asked.reconnect().await,
             }
         }
     };
+
     tokio::select! {
         copied = copy => copied,
         never = poll => never,

@@ -191,7 +191,9 @@ impl TransferNotice {
             evidence.cell(cell).zip(evidence.folder(folder)).and_then(|(cell, folder)| has_ca_of(cell, folder));
         let unreadable =
             evidence.unreadable().map(|other| Self::Unreadable(other.name.clone(), other.unreadable.clone()));
-        unreadable.chain((has_ca == Some(false)).then(|| Self::OtherCa(cell.to_string(), folder.to_string())))
+        let other_ca =
+            if has_ca == Some(false) { Some(Self::OtherCa(cell.to_string(), folder.to_string())) } else { None };
+        unreadable.chain(other_ca)
     }
 }
 

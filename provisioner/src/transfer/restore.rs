@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
 use tenure_archive::{PastEnd, PastFacts};
-use tenure_storage::{HistoryEnd, Limit, Revision};
+use tenure_storage::{HistoryEnd, Limit, Profile, Revision};
 use tenure_x509::files::certificates_of;
 
 use super::backup::{CellClock, PastHistory, Until, is_damaged, is_same};
@@ -46,8 +46,10 @@ pub async fn check_file(
     tenant: &str,
     progress: &dyn Progress,
 ) -> Result<Arc<FileHistory>, TransferError> {
-    let (path, report) = (path.to_path_buf(), Reporter(progress, tenant));
+    let report = Reporter(progress, tenant);
     report.step(Step::Check).await;
+
+    let path = path.to_path_buf();
     let checked = report.with_bytes(move |tell| {
         let history = FileHistory::open(&path, selection.clone(), tell)?;
         if !allow_unreadable_values && !selection.stripped().is_empty() {
@@ -73,6 +75,7 @@ pub async fn from_file(
     let name = new.name.clone();
     let report = Reporter(progress, &name);
     let mut writer = HistoryWriter::begin(cell, new, file.source(), None, report).await?;
+
     report.step(Step::Write).await;
     report.bytes(0, file.info().bytes);
     writer.write(&mut file).await?;
@@ -112,12 +115,18 @@ impl Comeback {
     ) -> Result<Self, TransferError> {
         let whole = Comeback::Whole { raises: !keeps_revisions, replaces_data: false };
         let Some(present) = present else { return Ok(whole) };
-        let is_behind = present.usage.as_ref().is_some_and(|usage| usage.revision < facts.newest_revision);
-        match is_same(present, facts) {
-            false if is_empty(present) && !facts.is_deleted => Ok(whole),
-            false if !replaces_other => Err(TransferError::OtherUid(facts.newest.lineage(name).uid_text())),
-            false | true => Ok(Comeback::Data { raises: is_behind && !keeps_revisions }),
+
+        if !is_same(present, facts) {
+            if is_empty(present) && !facts.is_deleted {
+                return Ok(whole);
+            }
+            if !replaces_other {
+                return Err(TransferError::OtherUid(facts.newest.lineage(name).uid_text()));
+            }
         }
+
+        let is_behind = present.usage.as_ref().is_some_and(|usage| usage.revision < facts.newest_revision);
+        Ok(Comeback::Data { raises: is_behind && !keeps_revisions })
     }
 }
 
@@ -216,14 +225,17 @@ async fn attempt(
 ) -> Result<api::Tenant, TransferError> {
     let raises = !matches!(comeback, Comeback::Data { raises: false } | Comeback::Whole { raises: false, .. });
     let undeletes = comeback == Comeback::Undeleted;
+
     let present = if new.replace { retry!(cell, cell.tenant(&new.name).await)? } else { None };
     past.keeps_history = !raises && present.as_ref().is_none_or(is_empty);
     let replaces_record = present.as_ref().is_some_and(|present| has_left(present) && is_same(present, &past.facts));
     // The tenant's own revocations are no news, also those that the backup lacks.
     let own_valid_from_ms = present.filter(|of| is_same(of, &past.facts)).map_or(0, |of| of.credentials_valid_from_ms);
+
     let mut writer =
         HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
     let mut end = past.write(&mut writer).await?;
+
     let cell = &mut *writer.cell;
     let mut facts = PastFacts {
         is_deleted: (past.facts.is_deleted || past.guards.has_ended) && !undeletes,
@@ -231,7 +243,10 @@ async fn attempt(
         ..past.facts.clone()
     };
     // The folder of a moment before a move lacks what came later, and the guards have that.
-    facts.newest.transit.take_if(|_| past.guards.knows_end);
+    if past.guards.knows_end {
+        facts.newest.transit = None;
+    }
+
     let clock = match past.target_clock {
         Some(clock) => clock,
         None => CellClock::read(cell).await?,
@@ -239,19 +254,17 @@ async fn attempt(
     past.guards.apply_to(&mut end.profile);
     let known_valid_from_ms = end.profile.credentials_valid_from_ms.max(own_valid_from_ms);
     facts.come_back(&mut end, raises, clock.now_ms());
+
     let opened = match comeback {
         Comeback::Data { .. } => writer.open(&end.end, false).await,
         Comeback::Whole { .. } | Comeback::Undeleted => {
-            for limit in Limit::ALL {
-                let given =
-                    TENANT_LIMITS.iter().find(|of| of.name == limit.name()).and_then(|of| (of.get)(&new.limits));
-                end.profile.limits.set(limit, given.or(end.profile.limits.get(limit)));
-            }
+            set_given_limits(&mut end.profile, &new.limits);
             let is_in_doubt = past.guards.lacks_end && !end.profile.trusted_ca.is_empty();
             if past.is_shut || is_in_doubt {
                 suspend_by_hand(&mut end.profile);
             }
             end.profile.labels.extend(new.labels.clone());
+
             let namesake = match past.name_reused_ms {
                 Some(reused_ms) => signing_ca(cell).await?.map(|ca| (reused_ms, ca)),
                 None => None,
@@ -261,31 +274,45 @@ async fn attempt(
             if let Some((reused_ms, ca)) = &namesake {
                 end.profile = end.profile.moved_on(&new.name, (Some(ca.clone().into()), reused_ms - 1), &[]);
             }
+
             // Only a move replaces a forwarding record.
-            let opened = match namesake.is_some() || replaces_record {
-                true => writer.open_as_moved(on_new_timeline(end)).await,
-                false => writer.open_whole(end, WholeOpening::of(comeback)).await,
+            let opened = if namesake.is_some() || replaces_record {
+                writer.open_as_moved(on_new_timeline(end)).await
+            } else {
+                writer.open_whole(end, WholeOpening::of(comeback)).await
             };
-            opened.inspect(|tenant| {
+
+            if let Ok(tenant) = &opened {
                 if tenant.credentials_valid_from_ms > known_valid_from_ms {
                     report.notice(TransferNotice::NeedsCredentials(tenant.name.clone()));
                 }
                 if facts.newest.has_left() || is_in_doubt {
                     report.notice(TransferNotice::InDoubt(tenant.name.clone()));
                 }
-            })
+            }
+            opened
         }
     };
+
     if opened.as_ref().is_err_and(|error| !error.is_retryable()) {
         writer.discard().await;
     }
     Ok(opened?)
 }
 
+/// Sets the limits that an administrator has given, and keeps the others.
+fn set_given_limits(profile: &mut Profile, limits: &api::Limits) {
+    for limit in Limit::ALL {
+        let given = TENANT_LIMITS.iter().find(|of| of.name == limit.name()).and_then(|of| (of.get)(limits));
+        profile.limits.set(limit, given.or(profile.limits.get(limit)));
+    }
+}
+
 /// Returns the certificate of the CA with which a cell signs, if it has one.
 async fn signing_ca(cell: &mut CellClient) -> Result<Option<Vec<u8>>, CellsError> {
     let status = retry!(cell.get_cell(api::GetCellRequest {}))?;
-    Ok(certificates_of(&status.ca_pem).into_iter().flatten().next().map(|ca| ca.to_vec()))
+    let cas = certificates_of(&status.ca_pem).unwrap_or_default();
+    Ok(cas.first().map(|ca| ca.to_vec()))
 }
 
 /// Forks a tenant that opens by the steps of a move, because a move keeps the timeline.

@@ -80,7 +80,9 @@ async fn save_from(
     path: &Path,
     progress: &dyn Progress,
 ) -> Result<SavedSnapshot, TransferError> {
-    let (report, file) = (Reporter(progress, name), PendingFile::create(path).map_err(TransferError::Save)?);
+    let report = Reporter(progress, name);
+    let file = PendingFile::create(path).map_err(TransferError::Save)?;
+
     let present = serving_first(&mut cells, name).await?;
     if present.as_ref().is_some_and(|tenant| Residence::of(tenant).is_served())
         && let Some((cell, tenant)) = occupant(&cells, name).await?
@@ -97,6 +99,7 @@ async fn save_from(
         let missing = TransferError::from(CellsError::NoTenant(name.to_string()));
         return Err(missing.or_flag("name a moment of its backup with --at"));
     }
+
     let mut past = match opened {
         Some(backup) => backup.past(name, until).await?,
         None => locate(&cells, store, WantedPast { name, until, present: present.as_ref() }).await?,
@@ -115,6 +118,7 @@ async fn save_from(
         }
         damages += 1;
     };
+
     let end = past.end.take().expect("a history that was sent has an end").end;
     let is_older = until == Until::Newest && past.lacks_later_writes().await?;
     let is_deleted = past.facts.is_deleted && !past.facts.newest.has_left() && until == Until::Newest;
@@ -128,14 +132,16 @@ async fn of_history(
     file: PendingFile,
     report: Reporter<'_>,
 ) -> Result<SavedSnapshot, TransferError> {
-    let seconds = revision.map_or_else(|| chrono::Utc::now().timestamp(), |_| 0);
+    let seconds = if revision.is_none() { chrono::Utc::now().timestamp() } else { 0 };
     let mut history = LiveHistory::new(cell, report.1);
     let spool = read(&mut history, revision.unwrap_or(i64::MAX), &file, report).await?;
     let end = history.end.take().expect("a history that was sent has an end").end;
+
     let revision = revision.unwrap_or(end.revision);
     if revision > end.revision {
         return Err(TransferError::FutureRevision(report.1.to_string(), end.revision));
-    } else if revision < end.compact_revision {
+    }
+    if revision < end.compact_revision {
         return Err(TransferError::Differs(format!("revision {revision} was compacted just now: repeat the command")));
     }
     Ok(SavedSnapshot { seconds, ..write(spool, HistoryEnd { revision, ..end }, file, report).await? })
@@ -154,6 +160,7 @@ async fn read(
         report.step(Step::Read).await;
         let mut spool = HistorySpool::create(file.directory()).map_err(TransferError::Save)?;
         let (sender, mut pieces) = mpsc::channel::<Piece>(PIECES_AHEAD);
+
         let take = async {
             while let Some(mut piece) = pieces.recv().await {
                 report.event(ProgressEvent::Written(piece.stored_bytes() as u64));
@@ -162,6 +169,7 @@ async fn read(
             }
             Ok(spool)
         };
+
         match tokio::try_join!(history.send(Revision::default(), sender), take) {
             Err(error) if error.is_retryable() && RetryPolicy::default().allows(&mut failures).await => {
                 report.notice(TransferNotice::Retrying(error.to_string()));
@@ -180,13 +188,16 @@ async fn write(
 ) -> Result<SavedSnapshot, TransferError> {
     // The threads get handles of their own, so that an interrupt removes the file at once.
     let file = pending.handle().map_err(TransferError::Save)?;
+
     report.step(Step::Write).await;
     let written = report.with_bytes(move |tell| spool.write_snapshot(end, &file, tell).map(|all| (all, file))).await?;
     let ((written, keys), file) = written.map_err(TransferError::Save)?;
+
     report.step(Step::Check).await;
     let verified = report.with_bytes(move |tell| written.verify(&path_of(&file), tell)).await?;
     let info =
         verified.map_err(|error| TransferError::File(RestoreError::File(error)).during("verify the snapshot"))?;
+
     spawn_blocking(|| pending.publish()).await?.map_err(TransferError::Save)?;
     Ok(SavedSnapshot {
         revision: info.revision,

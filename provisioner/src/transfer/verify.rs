@@ -48,6 +48,7 @@ pub async fn verify(
     progress: &dyn Progress,
 ) -> Result<Vec<Verified>, TransferError> {
     check(cell).await?;
+
     let mut backup = backup.clone();
     if names.is_empty() {
         backup = backup.for_many_tenants().await?;
@@ -61,6 +62,7 @@ pub async fn verify(
     if names.is_empty() {
         return Err(TransferError::BackupEmpty(at_seconds));
     }
+
     let mut all = Vec::new();
     for name in &names {
         let report = Reporter(progress, name);
@@ -85,6 +87,7 @@ async fn verify_one(
 ) -> Result<Verified, TransferError> {
     let name = report.1;
     let mut past = backup.past(name, Until::Seconds(at_seconds)).await?;
+
     // No other run has this source, so none continues this copy, and this one continues none.
     let source = format!("verify {:x}", rand::random::<u128>()).into_bytes();
     for number in 1..=u16::MAX {
@@ -102,6 +105,7 @@ async fn verify_one(
             }
             writer => writer?,
         };
+
         let verified = async {
             let end = past.write(&mut writer).await?;
             writer.open(&end.end, false).await?;
@@ -109,6 +113,7 @@ async fn verify_one(
             Ok(compare(writer.cell, name, &copy, &past.facts).await?)
         };
         let verified = verified.await;
+
         report.step(Step::DeleteCopy).await;
         if let Err(error) = delete_copy(writer.cell, &copy, writer.id).await {
             report.notice(TransferNotice::CopyStays(copy, error));
@@ -135,6 +140,7 @@ async fn delete_copy(cell: &mut Reached, copy: &str, id: u32) -> Result<(), Cell
 async fn compare(cell: &mut Reached, name: &str, copy: &str, facts: &PastFacts) -> Result<Verified, CellsError> {
     let is_here = cell.tenant(name).await?.is_some_and(|now| Residence::of(&now).is_served() && is_same(&now, facts));
     let of_copy = call!(cell.hash_tenant(api::HashTenantRequest { name: copy.to_string(), revision: 0 }))?;
+
     let now = api::HashTenantRequest { name: name.to_string(), revision: of_copy.revision };
     let comparison = match cell.client.hash_tenant(now).await {
         _ if !is_here => Comparison::TenantGone,

@@ -117,7 +117,8 @@ impl<'a> HistoryWriter<'a> {
     pub(super) async fn write(&mut self, history: &mut impl HistorySource) -> Result<(), TransferError> {
         let mut failures = 0;
         loop {
-            let (before, (sender, pieces)) = (self.after, mpsc::channel(PIECES_AHEAD));
+            let before = self.after;
+            let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
             let read = async { Ok(history.send(before, sender).await) };
             let error = match tokio::try_join!(read, self.write_all(pieces)) {
                 Ok((Ok(()), ())) => return Ok(()),
@@ -131,6 +132,7 @@ impl<'a> HistoryWriter<'a> {
             if !error.is_retryable() || !self.cell.retry.allows(&mut failures).await {
                 return Err(error);
             }
+
             self.report.notice(TransferNotice::Retrying(error.cause().to_string()));
             tokio::join!(self.cell.reconnect(), history.reconnect());
             self.locate().await?;
@@ -148,6 +150,7 @@ impl<'a> HistoryWriter<'a> {
         if begun.id == self.id {
             return Ok(());
         }
+
         // The cell has lost the beginning, which not every source can send again.
         if begun.began {
             self.id = begun.id;
@@ -158,7 +161,10 @@ impl<'a> HistoryWriter<'a> {
 
     async fn write_all(&mut self, mut pieces: mpsc::Receiver<Piece>) -> Result<(), CellsError> {
         while let Some(first) = pieces.recv().await {
-            let (id, cell, mut sent) = (self.id, &mut *self.cell, 0);
+            let id = self.id;
+            let cell = &mut *self.cell;
+            let mut sent = 0;
+
             let (to_send, mut sending) = mpsc::channel(1);
             let feed = async {
                 let mut next = Some(first);
@@ -172,6 +178,7 @@ impl<'a> HistoryWriter<'a> {
                 Ok(())
             };
             let write = async { call!(cell.write_history(poll_fn(move |context| sending.poll_recv(context)))) };
+
             let (written, ()) = tokio::try_join!(write, feed)?;
             self.after = position(written.after).max(self.after);
             self.report.event(ProgressEvent::Written(sent));
@@ -191,15 +198,17 @@ impl<'a> HistoryWriter<'a> {
     /// Opens the tenant with the settings and the UID that it had, in one step.
     pub(super) async fn open_whole(&mut self, past: PastEnd, opening: WholeOpening) -> Result<api::Tenant, CellsError> {
         self.report.step(Step::Open).await;
-        let (name, id, end, cell) = (self.name(), self.id, past.end.encode().to_vec(), &mut *self.cell);
+
+        let name = self.name();
         let request = api::FinishWholeRestoreRequest {
             name: name.clone(),
-            id,
-            end,
+            id: self.id,
+            end: past.end.encode().to_vec(),
             profile: past.profile.encode().into(),
             replace_data: opening == WholeOpening::ReplaceData,
             undelete: opening == WholeOpening::Undelete,
         };
+        let cell = &mut *self.cell;
         let opened = match retry!(cell.finish_whole_restore(request.clone())) {
             // Version 0.1.0 opens a tenant with its settings only as the end of a move.
             Err(error) if matches!(error.refusal(), Some(AdminRefusal::UnknownCall | AdminRefusal::OldMembers)) => {
@@ -207,6 +216,7 @@ impl<'a> HistoryWriter<'a> {
             }
             opened => opened?,
         };
+
         if !opened.unsafe_ca.is_empty() {
             self.report.notice(TransferNotice::UnsafeCa(name, opened.unsafe_ca));
         }
@@ -215,21 +225,28 @@ impl<'a> HistoryWriter<'a> {
 
     /// Opens the tenant with its settings, by the two last steps of a move.
     pub(super) async fn open_as_moved(&mut self, past: PastEnd) -> Result<api::Tenant, CellsError> {
-        let (end, profile) = (past.end.encode().into(), past.profile.encode().into());
-        let request = api::AwaitTenantRequest { name: self.name(), id: self.id, end, profile };
+        let request = api::AwaitTenantRequest {
+            name: self.name(),
+            id: self.id,
+            end: past.end.encode().into(),
+            profile: past.profile.encode().into(),
+        };
+
         let cell = &mut *self.cell;
         retry!(cell.await_tenant(request.clone()))?;
-        Ok(retry!(cell.serve_tenant(api::ServeTenantRequest { name: request.name.clone() }))?
-            .tenant
-            .unwrap_or_default())
+        let served = retry!(cell.serve_tenant(api::ServeTenantRequest { name: request.name.clone() }))?;
+        Ok(served.tenant.unwrap_or_default())
     }
 
     /// Deletes what the cell has, and begins from nothing.
     pub(super) async fn begin_again(&mut self) -> Result<(), CellsError> {
         let cell = &mut *self.cell;
         retry!(cell, cancel(cell, self.id).await)?;
+
         let begun = retry!(cell.begin_restore(self.request.clone()))?;
-        (self.id, self.after, self.is_own) = (begun.id, position(begun.after), begun.began);
+        self.id = begun.id;
+        self.after = position(begun.after);
+        self.is_own = begun.began;
         Ok(())
     }
 

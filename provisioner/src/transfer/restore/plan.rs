@@ -53,11 +53,15 @@ pub struct RestorePlan {
 pub fn plan_restore(facts: &RestoreFacts<'_>) -> Result<RestorePlan, TransferError> {
     let RestoreFacts { name, past, evidence, .. } = *facts;
     let lives = evidence.lives();
+
     let holders = lives.iter().flat_map(|life| &life.held).filter(|(state, _)| state.end() != StayEnd::Moved);
     let mut elsewhere = holders.filter_map(|(state, _)| state.cell.as_ref()).filter(|cell| !facts.cells.contains(cell));
-    if let Some(cell) = elsewhere.next().filter(|_| name != "default") {
+    if name != "default"
+        && let Some(cell) = elsewhere.next()
+    {
         return Err(CellsError::TenantElsewhere { tenant: name.to_string(), cell: cell.clone() }.into());
     }
+
     let uid = past.newest.lineage(name).uid_text();
     let life = lives.iter().find(|life| life.uid == uid);
     let newest = life.map_or(Newest::Unknown, TenantLife::newest);
@@ -65,9 +69,10 @@ pub fn plan_restore(facts: &RestoreFacts<'_>) -> Result<RestorePlan, TransferErr
         && later.cell.is_none()
         && evidence.knows(&later.folder, folder)
     {
-        return Err(TransferError::from(LifeError::Superseded(later.folder.clone()))
-            .or_flag("restore it under another name with --as"));
+        let superseded = TransferError::from(LifeError::Superseded(later.folder.clone()));
+        return Err(superseded.or_flag("restore it under another name with --as"));
     }
+
     let served = facts.present.filter(|tenant| Residence::of(tenant).is_served());
     let comeback = Comeback::of_facts(served, name, past, facts.keeps_revisions, facts.replaces_other)?;
     let place = match (last_cell(facts, &newest), facts.present) {
@@ -80,12 +85,16 @@ pub fn plan_restore(facts: &RestoreFacts<'_>) -> Result<RestorePlan, TransferErr
 
 /// Returns the cell in which the tenant was deleted, if the restore may go there.
 fn last_cell(facts: &RestoreFacts<'_>, newest: &Newest) -> Option<String> {
+    if facts.folder_in_store.is_some() {
+        return None;
+    }
+
     let folder = match newest {
         Newest::Certain(state) if state.end() == StayEnd::Deleted => &state.folder,
         Newest::Expired { in_folder, .. } => in_folder,
         Newest::Certain(_) | Newest::InDoubt(_) | Newest::Unknown => return None,
     };
-    let cell = facts.evidence.owner(folder).filter(|_| facts.folder_in_store.is_none())?;
+    let cell = facts.evidence.owner(folder)?;
     let is_free = cell.tenants.iter().all(|tenant| tenant.state() == api::State::Deleting);
-    (is_free && facts.cells.contains(&cell.name)).then(|| cell.name.clone())
+    if is_free && facts.cells.contains(&cell.name) { Some(cell.name.clone()) } else { None }
 }

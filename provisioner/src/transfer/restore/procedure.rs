@@ -151,8 +151,9 @@ pub async fn prepare<F: RestoreFleet>(
             of_past(fleet, tenant, *until, store.as_ref(), &options).await?
         }
     };
-    if let (RestoreSource::Past { until: Until::Seconds(seconds), .. }, FoundSource::Backup(past, _)) =
-        (&options.source, &source)
+
+    if let RestoreSource::Past { until: Until::Seconds(seconds), .. } = &options.source
+        && let FoundSource::Backup(past, _) = &source
         && let Some(warning) = past.backup().clock_warning(*seconds).await
     {
         report.notice(warning);
@@ -215,6 +216,7 @@ impl PreparedRestore {
         let PreparedRestore { home: Home { mut cell, .. }, source, new, keeps_revisions, source_index } = self;
         let name = new.name.clone();
         let report = Reporter(progress, &name);
+
         let mut tenant = match source {
             FoundSource::File { path, file, end } => {
                 let has_hash = file.info().has_hash;
@@ -265,8 +267,10 @@ async fn of_file<F: RestoreFleet>(
         check_file(unpacked.path(), selection.clone(), source.allows_unreadable_values, &new.name, report.0).await
     };
     let file = open.await.map_err(|error| in_file(path, error))?;
+
     let mut home = home(fleet, &new.name, new.replace).await?;
     let end = bumped_end(&file, source.bump_revision, &mut home.cell).await.map_err(|error| in_file(path, error))?;
+
     let new = NewTenant { replace: home.replaced.is_some(), ..new.clone() };
     let survey =
         KeySurvey::begin(&mut home.cell, &new, selection.prefix.clone(), source.allows_several_control_planes).await?;
@@ -302,9 +306,14 @@ async fn of_past<F: RestoreFleet>(
     store: Option<&NamedStore>,
     options: &RestoreOptions,
 ) -> Result<(Home, FoundSource), F::Error> {
-    let (to, mut cells) = (&options.new.name, fleet.candidates(name).await?);
+    let to = &options.new.name;
+    let mut cells = fleet.candidates(name).await?;
     let present = serving_first(&mut cells, name).await?;
-    if let Some(served) = present.as_ref().filter(|tenant| store.is_none() && !has_left(tenant)) {
+
+    if store.is_none()
+        && let Some(served) = &present
+        && !has_left(served)
+    {
         // Refuses a name that several cells serve, such as `default`.
         occupant(&cells, name).await?;
         let usage = served.usage.clone().unwrap_or_default();
@@ -319,12 +328,15 @@ async fn of_past<F: RestoreFleet>(
             return Ok((home, FoundSource::Itself(served.clone().into(), revision)));
         }
     }
+
     let past = locate(&cells, store, WantedPast { name, until, present: present.as_ref() }).await;
     let mut past = past.map_err(|error| in_backup(name, error))?;
     if to != name {
-        let home = home(fleet, to, options.new.replace && occupant(&cells, to).await?.is_some()).await?;
+        let replaces = options.new.replace && occupant(&cells, to).await?.is_some();
+        let home = home(fleet, to, replaces).await?;
         return Ok((home, FoundSource::Backup(past.into(), Comeback::Data { raises: false })));
     }
+
     // A tenant with data keeps its present settings, so no other state matters.
     let mut witnesses = Witnesses::default();
     if present.as_ref().is_none_or(|tenant| has_left(tenant) || is_empty(tenant)) {
@@ -335,6 +347,7 @@ async fn of_past<F: RestoreFleet>(
     let plan = plan_own_name(&witnesses, &cells, &past, present.as_ref(), options).await;
     let RestorePlan { place, comeback, guards } = plan.map_err(|error| in_backup(name, error))?;
     past.guards = guards;
+
     let last = cells.into_iter().find(|cell| place == RestorePlace::LastCell(cell.cell.name.clone()));
     let home = match last {
         Some(cell) => Home { cell, replaced: None },
@@ -369,12 +382,14 @@ async fn plan_own_name(
     options: &RestoreOptions,
 ) -> Result<RestorePlan, TransferError> {
     let cells: Vec<String> = cells.iter().map(|cell| cell.cell.name.clone()).collect();
-    let folder_in_store = past.cell().is_none().then(|| past.folder());
+    let folder_in_store = if past.cell().is_none() { Some(past.folder()) } else { None };
+
     let mut evidence = witnesses.ask::<TransferError>(Some(&past.tenant)).await?;
     // The cell that gets the tenant may have lost its own store, of which a replica is read.
-    let own = folder_in_store.and(cells.first()).filter(|_| cells.len() == 1);
+    let own = if folder_in_store.is_some() && cells.len() == 1 { cells.first() } else { None };
     let unread = |error| TransferError::Cell(error).during("another cell's backup may have later revocations");
     evidence.require_folders(own.map(String::as_str)).map_err(unread)?;
+
     let plan = plan_restore(&RestoreFacts {
         name: &past.tenant,
         past: &past.facts,
@@ -385,6 +400,7 @@ async fn plan_own_name(
         keeps_revisions: options.keeps_revisions,
         replaces_other: options.new.replace,
     })?;
+
     require_lost(witnesses, &evidence, &past.uid()).await?;
     Ok(plan)
 }
@@ -393,11 +409,11 @@ async fn plan_own_name(
 /// have two lives of the tenant, and a later restore would follow both.
 async fn require_lost(witnesses: &Witnesses, evidence: &Evidence, uid: &str) -> Result<(), TransferError> {
     let last = evidence.lives().iter().find(|life| life.uid == uid).and_then(TenantLife::unserved);
-    let Some(last) =
-        last.filter(|last| evidence.owner(&last.folder).is_none() && evidence.reader(&last.folder).is_some())
-    else {
+    let Some(last) = last else { return Ok(()) };
+    if evidence.owner(&last.folder).is_some() || evidence.reader(&last.folder).is_none() {
         return Ok(());
-    };
+    }
+
     match witnesses.require_rest(evidence, &[&last.folder]).await {
         Err(error @ TransferError::Life(LifeError::StillWritten(_))) => {
             Err(error.or_flag("for a rehearsal take another name with --as"))
@@ -439,6 +455,7 @@ pub async fn home<F: RestoreFleet>(fleet: &F, name: &str, replace: bool) -> Resu
         None if replace => return Err(TransferError::NothingToReplace(name.to_string()).into()),
         None => {}
     }
+
     for mut cell in cells {
         if cell.restores().await?.iter().any(|restore| restore.name == name) {
             return Ok(Home { cell, replaced: None });

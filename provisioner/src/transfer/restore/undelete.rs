@@ -46,10 +46,12 @@ pub async fn undelete_as(
         report.notice(TransferNotice::IsBack(name.to_string()));
         return Ok(back);
     }
+
     let plan = plan_undelete(&evidence, name, wish)?;
     let folder = &plan.state.folder;
     let home = evidence.owner(folder).map(|cell| cell.name.as_str()).or(or_cell).and_then(|cell| witnesses.cell(cell));
     let mut cell = home.ok_or_else(|| LifeError::NoHome(plan.state.clone().into()))?.clone();
+
     if retry!(cell, cell.tenant(name).await)?.is_some() {
         return Err(TransferError::OtherTenant { cell: cell.cell.name.clone(), tenant: name.to_string() });
     }
@@ -61,13 +63,18 @@ pub async fn undelete_as(
         let why = format!("cell {:?} has a member of version 0.1.0, which cannot undelete", cell.cell.name);
         return Err(TransferError::LastWriteUnknown(why));
     }
+
     let mut past = locate_end(witnesses, &evidence, &cell, &plan.state).await?;
     past.guards = plan.guards;
     past.name_reused_ms = plan.name_reused_ms;
+
     for unknown in evidence.cells.iter().filter(|cell| cell.folder.is_none()) {
         report.notice(TransferNotice::MayHaveHadName(unknown.name.clone()));
     }
-    TransferNotice::of_evidence(&evidence, &cell.cell.name, folder).for_each(|notice| report.notice(notice));
+    for notice in TransferNotice::of_evidence(&evidence, &cell.cell.name, folder) {
+        report.notice(notice);
+    }
+
     let new = NewTenant { name: name.to_string(), ..NewTenant::default() };
     let tenant = from_backup(&mut cell, new, &mut past, Comeback::Undeleted, progress).await?;
     if plan.has_moved_before {
@@ -91,6 +98,7 @@ async fn back_already(
         if !wish.allows(&life.uid) || !is_undeleted(&life, state, tenant) {
             return Err(TransferError::NameTaken { cell: cell.cell.name.clone(), tenant: life.name.clone() });
         }
+
         // A tenant whose name was used again opens in two steps.
         let tenant = match state.end() {
             StayEnd::Awaited => retry!(cell.serve_tenant(api::ServeTenantRequest { name: life.name.clone() }))?.tenant,
@@ -108,7 +116,6 @@ fn is_undeleted(life: &TenantLife<'_>, state: &KnownState, tenant: &api::Tenant)
     // Otherwise it is the copy of a move, or the result of one.
     let has_moved = life.stays.iter().any(|stay| is_same_timeline(stay) && stay.folder != state.folder)
         || life.held.iter().any(|(held, _)| is_same_timeline(held) && held.cell != state.cell);
-    life.stays.iter().any(|stay| stay.stay.until_seconds == seconds && !is_same_timeline(stay))
-        && !has_moved
-        && tenant.credentials_valid_from_ms <= (seconds + 1) * 1_000
+    let is_of_an_end = life.stays.iter().any(|stay| stay.stay.until_seconds == seconds && !is_same_timeline(stay));
+    is_of_an_end && !has_moved && tenant.credentials_valid_from_ms <= (seconds + 1) * 1_000
 }

@@ -101,38 +101,54 @@ pub async fn unpack(
         let next = "save a file with etcdctl snapshot save, or download it, and name that file";
         return Err(FileError::Other { what: "a URL", next }.into());
     }
-    let (path, spool) = (path.to_path_buf(), spool.map_or_else(std::env::temp_dir, Path::to_path_buf));
+
+    let path = path.to_path_buf();
+    let spool = spool.map_or_else(std::env::temp_dir, Path::to_path_buf);
     let (tell, mut told) = watch::channel(0);
-    let unpacked = tokio::task::spawn_blocking(move || {
-        let is_stream = fs::metadata(&path).is_ok_and(|of| !of.is_file() && !of.is_dir());
-        let is_packed =
-            || File::open(&path).and_then(|mut file| head_of(&mut file)).is_ok_and(|of| packing_of(&of).is_some());
-        let mut input: Box<dyn Read> = match path.as_os_str() == "-" {
-            true if io::stdin().is_terminal() => return Err(UnpackError::Terminal),
-            true => Box::new(io::stdin()),
-            false if is_stream || is_packed() => Box::new(File::open(&path)?),
-            false => return Ok(Unpacked { path, _file: None }),
-        };
-        tempfile::tempfile_in(&spool).map_err(|error| UnpackError::Spool(spool.clone(), error))?;
-        let allowed = &OTHER_BYTES_MAX.into();
-        let mut search = Search { spool, found: None, databases: 0, passed_over: None, allowed, tell: &tell };
-        let searched = search.read(&mut input, 0, false);
-        if search.allowed.get() == 0 {
-            return Err(UnpackError::Endless);
-        }
-        let missing = search.passed_over.unwrap_or(UnpackError::NotOne("no database"));
-        let file = searched.and(search.found.ok_or(missing))?;
-        Ok(Unpacked { path: path_of(&file), _file: Some(file) })
-    });
+    let unpacked = tokio::task::spawn_blocking(move || find_database(path, spool, &tell));
+
     let mut shown = 0;
     while told.changed().await.is_ok() {
         if shown == 0 {
             progress.step(tenant, Step::Unpack).await;
         }
         let done = *told.borrow_and_update();
-        progress.event(tenant, ProgressEvent::Written(done - std::mem::replace(&mut shown, done)));
+        progress.event(tenant, ProgressEvent::Written(done - shown));
+        shown = done;
     }
     unpacked.await.map_err(io::Error::other)?
+}
+
+/// Does the work of [`unpack`]. It blocks, and tells how many bytes have come out of decoders.
+fn find_database(path: PathBuf, spool: PathBuf, tell: &watch::Sender<u64>) -> Result<Unpacked, UnpackError> {
+    let is_stream = fs::metadata(&path).is_ok_and(|of| !of.is_file() && !of.is_dir());
+    let mut input: Box<dyn Read> = if path.as_os_str() == "-" {
+        if io::stdin().is_terminal() {
+            return Err(UnpackError::Terminal);
+        }
+        Box::new(io::stdin())
+    } else if is_stream || is_packed(&path) {
+        Box::new(File::open(&path)?)
+    } else {
+        return Ok(Unpacked { path, _file: None });
+    };
+    tempfile::tempfile_in(&spool).map_err(|error| UnpackError::Spool(spool.clone(), error))?;
+
+    let allowed = &OTHER_BYTES_MAX.into();
+    let mut search = Search { spool, found: None, databases: 0, passed_over: None, allowed, tell };
+    let searched = search.read(&mut input, 0, false);
+    if search.allowed.get() == 0 {
+        return Err(UnpackError::Endless);
+    }
+    searched?;
+
+    let missing = search.passed_over.unwrap_or(UnpackError::NotOne("no database"));
+    let file = search.found.ok_or(missing)?;
+    Ok(Unpacked { path: path_of(&file), _file: Some(file) })
+}
+
+fn is_packed(path: &Path) -> bool {
+    File::open(path).and_then(|mut file| head_of(&mut file)).is_ok_and(|head| packing_of(&head).is_some())
 }
 
 struct Search<'a> {
@@ -148,23 +164,33 @@ struct Search<'a> {
 }
 
 /// The output of a decoder. It fails when nothing more is allowed.
-struct Counted<'a, R>(R, &'a std::cell::Cell<u64>, Option<&'a watch::Sender<u64>>);
+struct Counted<'a, R> {
+    input: R,
+    allowed: &'a std::cell::Cell<u64>,
+    tell: Option<&'a watch::Sender<u64>>,
+}
 
 impl<R: Read> Read for Counted<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.0.read(buffer)?;
-        self.1.set(self.1.get().saturating_sub(read as u64));
-        self.2.inspect(|tell| tell.send_modify(|done| *done += read as u64));
-        if self.1.get() == 0 { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(read) }
+        let read = self.input.read(buffer)?;
+        self.allowed.set(self.allowed.get().saturating_sub(read as u64));
+        if let Some(tell) = self.tell {
+            tell.send_modify(|done| *done += read as u64);
+        }
+        if self.allowed.get() == 0 { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(read) }
     }
 }
 
-/// A file of an archive, and whether the archive has failed to give its bytes.
-struct Entry<R>(R, bool);
+/// A file of an archive.
+struct Entry<R> {
+    input: R,
+    /// The archive has failed to give its bytes.
+    has_failed: bool,
+}
 
 impl<R: Read> Read for Entry<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).inspect_err(|_| self.1 = true)
+        self.input.read(buffer).inspect_err(|_| self.has_failed = true)
     }
 }
 
@@ -177,10 +203,11 @@ impl Search<'_> {
     /// Looks into one file of an archive. A cut log beside the database must not spoil the archive.
     /// A file that may be another database does, because the sound one may be the older one.
     fn read_entry(&mut self, entry: impl Read, name: &str, depth: usize) -> Result<(), UnpackError> {
-        let (mut entry, databases) = (Entry(entry, false), self.databases);
+        let mut entry = Entry { input: entry, has_failed: false };
+        let databases = self.databases;
         match self.read(&mut entry, depth, true) {
             Err(UnpackError::Io(error)) if error.kind() == io::ErrorKind::StorageFull => Err(error.into()),
-            Err(error) if !entry.1 && self.databases == databases && !is_named_as_database(name) => {
+            Err(error) if !entry.has_failed && self.databases == databases && !is_named_as_database(name) => {
                 self.passed_over.get_or_insert(error);
                 Ok(())
             }
@@ -191,20 +218,25 @@ impl Search<'_> {
     /// Looks for the database in some content. An archive may have other files too.
     fn read(&mut self, input: &mut dyn Read, depth: usize, is_in_archive: bool) -> Result<(), UnpackError> {
         let head = head_of(input)?;
-        let (length, packing) = (database_bytes(&head), packing_of(&head));
-        if length.is_none() && packing.is_none() {
-            let error = || if head.is_empty() { FileError::Empty } else { other_file(&head[..head.len().min(512)]) };
-            return if is_in_archive { Ok(()) } else { Err(error().into()) };
+        if let Some(length) = database_bytes(&head) {
+            return self.keep(&mut Cursor::new(head).chain(input), length, depth);
         }
-        let mut input = Cursor::new(head).chain(input);
-        let Some(packing) = packing.filter(|_| length.is_none()) else {
-            return self.keep(&mut input, length.unwrap_or(0), depth);
+
+        let Some(packing) = packing_of(&head) else {
+            if is_in_archive {
+                return Ok(());
+            }
+            let error = if head.is_empty() { FileError::Empty } else { other_file(&head[..head.len().min(512)]) };
+            return Err(error.into());
         };
         if depth == DEPTH_MAX {
             return Err(UnpackError::Endless);
         }
+
+        let mut input = Cursor::new(head).chain(input);
         let mut decoded = |decoder: &mut dyn Read| {
-            self.read(&mut Counted(decoder, self.allowed, Some(self.tell)), depth + 1, is_in_archive)
+            let mut counted = Counted { input: decoder, allowed: self.allowed, tell: Some(self.tell) };
+            self.read(&mut counted, depth + 1, is_in_archive)
         };
         match packing {
             Packing::Gzip => decoded(&mut Frames::of_gzip(io::BufReader::new(input))),
@@ -213,26 +245,29 @@ impl Search<'_> {
             Packing::Tar => {
                 // The library reads long names into memory, however long they are.
                 let allowed = HEADER_BYTES_MAX.into();
-                let mut archive = tar::Archive::new(Counted(input, &allowed, None));
+                let mut archive = tar::Archive::new(Counted { input, allowed: &allowed, tell: None });
                 for entry in archive.entries()? {
                     let mut entry = entry?;
                     allowed.set(u64::MAX);
                     let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
                     self.read_entry(&mut entry, &name, depth + 1)?;
-                    io::copy(&mut Counted(entry, self.allowed, None), &mut io::sink())?;
+                    io::copy(&mut Counted { input: entry, allowed: self.allowed, tell: None }, &mut io::sink())?;
                     allowed.set(HEADER_BYTES_MAX);
                 }
+
                 // The checksum of a compressed archive is at its end.
-                Ok(io::copy(&mut archive.into_inner().0, &mut io::sink()).map(drop)?)
+                Ok(io::copy(&mut archive.into_inner().input, &mut io::sink()).map(drop)?)
             }
             Packing::Zip => {
                 let room = free_bytes(&self.spool)? / 2;
                 let copy = self.copy(&mut input, room)?.ok_or_else(|| UnpackError::Space(room, self.spool.clone()))?;
+
                 let mut archive = zip::ZipArchive::new(io::BufReader::new(copy)).map_err(io::Error::from)?;
                 for at in 0..archive.len() {
                     let entry = archive.by_index(at).map_err(io::Error::from)?;
                     let name = String::from_utf8_lossy(entry.name_raw()).into_owned();
-                    self.read_entry(Counted(entry, self.allowed, Some(self.tell)), &name, depth + 1)?;
+                    let counted = Counted { input: entry, allowed: self.allowed, tell: Some(self.tell) };
+                    self.read_entry(counted, &name, depth + 1)?;
                 }
                 Ok(())
             }
@@ -243,9 +278,11 @@ impl Search<'_> {
         self.databases += 1;
         if self.found.is_some() {
             return Err(UnpackError::NotOne("several databases"));
-        } else if free_bytes(&self.spool)? < length {
+        }
+        if free_bytes(&self.spool)? < length {
             return Err(UnpackError::Space(length, self.spool.clone()));
         }
+
         // The database passes through each decoder.
         self.allowed.set(self.allowed.get() + length * depth as u64);
         self.found = Some(self.copy(input, length + SPARE_BYTES)?.ok_or(UnpackError::Endless)?);
@@ -257,7 +294,7 @@ impl Search<'_> {
         let mut file = tempfile::tempfile_in(&self.spool)?;
         let copied = io::copy(&mut input.take(bytes_max + 1), &mut file)?;
         file.rewind()?;
-        Ok((copied <= bytes_max).then_some(file))
+        Ok(if copied <= bytes_max { Some(file) } else { None })
     }
 }
 

@@ -101,6 +101,7 @@ pub async fn list(
     if store.is_none() && seconds.is_none() {
         return Ok(served(cells).await);
     }
+
     let witnesses = Witnesses { cells, store: store.map(|store| store.place.clone()) };
     let mut evidence = witnesses.ask::<TransferError>(None).await?;
     if let Some(NamedStore { place, folder: Some(named) }) = store {
@@ -109,6 +110,7 @@ pub async fn list(
             .folders
             .retain(|folder| folder.name == *named || (former.contains(&folder.name) && folder.unreadable.is_empty()));
     }
+
     let mut listing = Listing { tenants: Vec::new(), problems: problems(&evidence, store.is_some()) };
     listing.problems.extend(left_out_in_doubt(&evidence));
     for state in listed_states(&evidence, store.is_some(), seconds) {
@@ -127,10 +129,11 @@ async fn served(cells: Vec<CellClient>) -> Listing {
     let mut listing = Listing::default();
     for mut cell in cells {
         let all = retry!(cell, cell.tenants(api::ListTenantsRequest::default()).await);
-        for tenant in all.inspect_err(|error| listing.problems.push(error.to_string())).unwrap_or_default() {
+        let all = all.inspect_err(|error| listing.problems.push(error.to_string())).unwrap_or_default();
+        for tenant in all {
             if Residence::of(&tenant).is_served() && (tenant.name != "default" || !is_empty(&tenant)) {
-                let (place, cells) = (cell.cell.name.clone(), vec![cell.clone()]);
-                listing.tenants.push(ListedTenant { name: tenant.name, place, cells, store: None });
+                let place = cell.cell.name.clone();
+                listing.tenants.push(ListedTenant { name: tenant.name, place, cells: vec![cell.clone()], store: None });
             }
         }
     }
@@ -143,8 +146,13 @@ fn problems(evidence: &Evidence, is_of_store: bool) -> Vec<String> {
         (None, None) => Some(format!("cell {:?} keeps no backup", cell.name)),
         (None, Some(_)) => None,
     });
-    let folders = evidence.unreadable().filter(|folder| is_of_store && !evidence.is_former(folder));
-    cells.chain(folders.map(|folder| format!("the folder {}: {}", folder.name, folder.unreadable))).collect()
+    let mut problems: Vec<String> = cells.collect();
+
+    if is_of_store {
+        let folders = evidence.unreadable().filter(|folder| !evidence.is_former(folder));
+        problems.extend(folders.map(|folder| format!("the folder {}: {}", folder.name, folder.unreadable)));
+    }
+    problems
 }
 
 /// Returns why tenants are not saved that may never have been deleted.
@@ -180,13 +188,22 @@ fn states_at(life: &TenantLife<'_>, seconds: Option<i64>) -> Vec<KnownState> {
     let newest = life.newest();
     let mut states = if matches!(newest, Newest::Expired { .. }) { Vec::new() } else { newest.candidates().to_vec() };
     states.retain(|state| state.is_there_at(seconds));
-    if let Some(at) = seconds.filter(|_| states.is_empty()) {
+
+    if states.is_empty()
+        && let Some(at) = seconds
+    {
         // A tenant whose backup has a gap there is listed too, so that its failure is told.
         let begun = life.stays.iter().filter(|state| state.stay.since_seconds <= at && state.end() != StayEnd::Awaited);
         let last = begun.max_by_key(|state| (state.stay.since_seconds, state.stay.id));
         let lives_on = life.stays.iter().any(|state| state.stay.until_seconds > at);
-        states.extend(last.filter(|last| lives_on && (last.is_there_at(seconds) || last.has_moved())).cloned());
+        if lives_on
+            && let Some(last) = last
+            && (last.is_there_at(seconds) || last.has_moved())
+        {
+            states.push(last.clone());
+        }
     }
+
     states.retain(|state| !state.stay.is_shredded && (life.name != "default" || state.stay.revision > 1));
     states
 }

@@ -25,9 +25,11 @@ impl PendingFile {
         if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
             return Err(io::Error::other("the path is a link, a directory or a device: name a regular file"));
         }
+
         let path = std::path::absolute(path)?;
         let directory = path.parent().unwrap_or(&path).to_path_buf();
         fs::metadata(&directory)?;
+
         if let Some(file) = without_name(&directory) {
             return Ok(PendingFile { file, path, directory, hidden: None });
         }

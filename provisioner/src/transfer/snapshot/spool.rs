@@ -62,6 +62,7 @@ impl HistorySpool {
                 _ => self.leases.insert(id, ttl_seconds),
             };
         }
+
         for change in &piece.changes {
             let damaged = || io::Error::other(format!("the change at revision {} is damaged", change.at.main));
             let key = change.fields().ok_or_else(damaged)?.key;
@@ -70,6 +71,7 @@ impl HistorySpool {
             self.index.write_all(entry.as_flattened())?;
             self.entries += 1;
         }
+
         let encoded = piece.encode();
         self.pieces.write_all(&encoded.len().to_le_bytes())?;
         self.pieces.write_all(&encoded)
@@ -82,20 +84,26 @@ impl HistorySpool {
         file: &File,
         progress: &mut dyn FnMut(u64, u64),
     ) -> io::Result<(WrittenSnapshot, u64)> {
-        let (mut pieces, mut index) = (from_start(self.pieces)?, from_start(self.index)?);
+        let mut pieces = from_start(self.pieces)?;
+        let mut index = from_start(self.index)?;
         link_next_changes(index.get_ref(), self.entries)?;
-        let (mut writer, mut keys, total) = (SnapshotWriter::new(file), 0, pieces.get_ref().metadata()?.len());
+
+        let mut writer = SnapshotWriter::new(file);
+        let mut keys = 0;
+        let total = pieces.get_ref().metadata()?.len();
         while pieces.stream_position()? < total {
             for change in next_piece(&mut pieces)?.changes {
                 let mut entry = IndexEntry::default();
                 index.read_exact(entry.as_flattened_mut())?;
                 let [.., next_revision] = entry.map(i64::from_le_bytes);
+
                 if next_revision == 0 && !change.is_tombstone {
                     keys += 1;
                     if let Some(lease) = lease_of(&change) {
                         self.leases.entry(lease).or_insert(ENDED_LEASE_SECONDS);
                     }
                 }
+
                 let is_replaced = (1..=end.compact_revision).contains(&next_revision);
                 let is_old_tombstone = change.is_tombstone && change.at.main < end.compact_revision;
                 if !is_replaced && !is_old_tombstone {
@@ -104,6 +112,7 @@ impl HistorySpool {
             }
             progress(pieces.stream_position()?, total);
         }
+
         match writer.finish(snapshot_end(end, self.leases)) {
             Ok(written) => Ok((written, keys)),
             Err(FileError::Io(error)) => Err(error),
@@ -128,7 +137,8 @@ fn next_piece(pieces: &mut BufReader<File>) -> io::Result<Piece> {
 
 /// Fills in each entry's next revision. A pass goes backwards, and takes its share of the keys.
 fn link_next_changes(index: &File, entries: u64) -> io::Result<()> {
-    let (passes, mut next_revisions) = (entries.div_ceil(PASS_ENTRIES), HashMap::new());
+    let passes = entries.div_ceil(PASS_ENTRIES);
+    let mut next_revisions = HashMap::new();
     for pass in 0..passes {
         next_revisions.clear();
         for start in (0..entries.div_ceil(BLOCK_ENTRIES)).rev().map(|block| block * BLOCK_ENTRIES) {
@@ -148,13 +158,11 @@ fn link_next_changes(index: &File, entries: u64) -> io::Result<()> {
 
 fn in_file(PastChange { at, is_tombstone, stored }: PastChange) -> Change {
     let at = ChangePosition { main: at.main, sub: at.sub.into() };
-    match is_tombstone {
-        true => Change {
-            at,
-            kind: ChangeKind::Tombstone,
-            record: KeyValue { key: &stored, ..KeyValue::default() }.encode(),
-        },
-        false => Change { at, kind: ChangeKind::Put, record: stored },
+    if is_tombstone {
+        let record = KeyValue { key: &stored, ..KeyValue::default() }.encode();
+        Change { at, kind: ChangeKind::Tombstone, record }
+    } else {
+        Change { at, kind: ChangeKind::Put, record: stored }
     }
 }
 
@@ -165,7 +173,10 @@ fn snapshot_end(
     let leases = leases.into_iter().map(|(id, ttl_seconds)| SavedLease { id: id.0, ttl_seconds }).collect();
     let mut end = SnapshotEnd { revision, compact_revision, leases, ..SnapshotEnd::default() };
     let Some(auth) = auth else { return end };
-    (end.are_users_enabled, end.auth_revision) = (auth.enabled, auth.revision);
+
+    end.are_users_enabled = auth.enabled;
+    end.auth_revision = auth.revision;
+
     for (name, user) in auth.users {
         end.users.push(SavedUser { name, password: user.password, roles: user.roles.into_iter().collect() });
     }
