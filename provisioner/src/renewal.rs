@@ -43,7 +43,11 @@ pub struct RenewalWish {
 /// not followed.
 pub fn directories(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("read {}: {error}", dir.display()));
-    let mut all = Vec::from_iter(dir.join(CLIENT_CERT).exists().then(|| dir.to_path_buf()));
+
+    let mut all = Vec::new();
+    if dir.join(CLIENT_CERT).exists() {
+        all.push(dir.to_path_buf());
+    }
     for entry in dir.read_dir().map_err(named)? {
         let entry = entry.map_err(named)?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -51,6 +55,7 @@ pub fn directories(dir: &Path) -> io::Result<Vec<PathBuf>> {
             all.extend(directories(&entry.path())?);
         }
     }
+
     all.sort();
     Ok(all)
 }
@@ -71,6 +76,7 @@ impl HeldCredentials {
             chain.first().and_then(|der| Certificate::read(der).ok()).context("the certificate is damaged")?;
         let tenant = certificate.uris().find_map(|uri| uri.strip_prefix(TENANT_URI_PREFIX)).map(str::to_string);
         let Some(tenant) = tenant else { return Ok(None) };
+
         let serial = of_tenant_in(dir, &tenant)?.serial;
         Ok(Some(HeldCredentials { tenant, dir: dir.to_path_buf(), certificate, serial }))
     }
@@ -90,6 +96,7 @@ impl HeldCredentials {
                 candidates.push(cell.clone());
             }
         }
+
         let (home, tenant) = match find(candidates, &self.tenant).await {
             Ok((home, tenant)) if Residence::of(&tenant).is_served() => (home, tenant),
             Ok(_) | Err(CellsError::NoTenant(_)) => {
@@ -97,31 +104,34 @@ impl HeldCredentials {
             }
             Err(error) => return Err(error.into()),
         };
+
         let signed_ms = self.certificate.not_before().as_secs().cast_signed() * 1_000;
         if !tenant.trusted_ca_pem.is_empty() {
             return Ok((home.cell.name, Renewal::Never("the tenant has a CA of its own")));
-        } else if signed_ms < tenant.credentials_valid_from_ms || tenant.revoked_serials.contains(&self.serial) {
+        }
+        if signed_ms < tenant.credentials_valid_from_ms || tenant.revoked_serials.contains(&self.serial) {
             return Ok((home.cell.name, Renewal::Never("revoked")));
         }
+
         let former = remnants(fleet.to_vec(), &tenant).await?.into_iter().map(|(cell, _)| cell);
         let cells = Vec::from_iter(former.chain([home.clone()]));
-        let census = Census::of(&Members::of(&home.cell).await?, &self.tenant).await?;
-        let endpoints = census.tenants.get(&self.tenant).map(|of| of.endpoints.clone());
+        let client_list = Census::of(&Members::of(&home.cell).await?, &self.tenant).await?;
+        let endpoints = client_list.tenants.get(&self.tenant).map(|of| of.endpoints.clone());
         let need = match self.need(&home.status, &cells, endpoints) {
             Renewal::Current if wish.is_forced => Renewal::Due("--force"),
             Renewal::Current => return Ok((home.cell.name, Renewal::Current)),
             need @ (Renewal::Due(_) | Renewal::DueWithRestart(_) | Renewal::Never(_)) => need,
         };
-        let holders = || census.clients.iter().filter(|client| client.seen.serial == self.serial);
+
+        let holders = || client_list.clients.iter().filter(|client| client.seen.serial == self.serial);
         let is_in_use = holders().any(|client| client.is_connected() || client.is_at_risk());
         let is_brief = self.days().cast_signed() * 86_400_000 <= ENDS_SOON_MS;
         let has_ended = self.certificate.not_after().as_secs().cast_signed() * 1_000 < home.status.now_ms;
         if (is_brief || has_ended) && !is_in_use && !wish.is_forced {
-            return Ok((
-                home.cell.name,
-                Renewal::Never("unused, and expired or made for a few days: --force renews it"),
-            ));
+            let why = "unused, and expired or made for a few days: --force renews it";
+            return Ok((home.cell.name, Renewal::Never(why)));
         }
+
         ensure!(
             !is_brief || wish.has_days || wish.is_forced,
             "it was made for only {} days: say --days to extend it",
@@ -160,6 +170,7 @@ impl HeldCredentials {
         let trusted = certificates(&self.dir.join(CA_CERT)).unwrap_or_default();
         let mut authorities = cells.iter().flat_map(|cell| certificates_of(&cell.status.ca_pem).unwrap_or_default());
         let signing = certificates_of(&home.ca_pem).ok().and_then(|all| Certificate::read(all.first()?).ok());
+
         if held.zip(endpoints).is_some_and(|(held, wanted)| held != BTreeSet::from_iter(wanted)) {
             Renewal::DueWithRestart("new addresses")
         } else if authorities.any(|ca| !trusted.contains(&ca)) {

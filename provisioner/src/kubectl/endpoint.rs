@@ -42,6 +42,7 @@ impl PodEndpoint {
         let (path, cluster) = endpoint.strip_prefix(SCHEME)?.split_once("?context=")?;
         let (namespace, pod) = path.split_once('/')?;
         let (context, kubeconfig) = cluster.split_once("&kubeconfig=").unwrap_or((cluster, ""));
+
         let [context, kubeconfig] =
             [context, kubeconfig].map(|text| percent_decode_str(text).decode_utf8_lossy().into_owned());
         let kubectl = Kubectl { kubeconfig, context, namespace: namespace.to_string() };

@@ -63,7 +63,8 @@ pub fn begin() {
 
 /// Logs in, unless that was just done, and returns the members that the cluster has listed.
 pub async fn members_in(kubectl: &Kubectl) -> io::Result<MembersByCell> {
-    let (session, kubectl) = (SESSION.get_or_init(Session::default), kubectl.clone());
+    let session = SESSION.get_or_init(Session::default);
+    let kubectl = kubectl.clone();
     // The thread goes on if the caller gives up, so that the user keeps one prompt.
     spawn_blocking(move || session.log_in(&kubectl)).await?
 }
@@ -79,6 +80,7 @@ pub(crate) async fn log_in_for(endpoints: &[String]) {
     if SESSION.get().is_none() || endpoints.iter().any(|endpoint| is_connected(endpoint)) {
         return;
     }
+
     for pod in endpoints.iter().filter_map(|endpoint| PodEndpoint::parse(endpoint)) {
         let _ = members_in(&pod.kubectl).await;
     }
@@ -122,7 +124,7 @@ impl Session {
     fn recent(&self, kubectl: &Kubectl) -> Option<Result<MembersByCell, String>> {
         let logins = self.logins.lock();
         let login = logins.get(kubectl)?;
-        (Instant::now() < login.valid_until).then(|| login.members.clone())
+        if Instant::now() < login.valid_until { Some(login.members.clone()) } else { None }
     }
 
     fn log_in_anew(&self, kubectl: &Kubectl) -> Result<MembersByCell, String> {

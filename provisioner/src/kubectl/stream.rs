@@ -22,7 +22,8 @@ const COMPLAINT_BYTES_MAX: u64 = 16 << 10;
 pub(crate) async fn dial(pod: PodEndpoint) -> io::Result<PodStream> {
     session::prepare_dial(&pod.kubectl).await?;
 
-    let ((stream, far_stream), (complaints, far_complaints)) = (socket_pair()?, socket_pair()?);
+    let (stream, far_stream) = socket_pair()?;
+    let (complaints, far_complaints) = socket_pair()?;
     let mut command = pod.kubectl.command();
     command.args(["exec", "--stdin", "--container=tenured", &format!("pod/{}", pod.pod)]);
     command.args(["--", "tenurectl", "cell", "relay"]);
@@ -54,12 +55,11 @@ fn failure(said: &str) -> io::Error {
     if said.contains("unrecognized subcommand") {
         return io::Error::other("the member runs 0.3.0 or older: run tenurectl in its pod, with kubectl exec");
     }
+
     let line = said.lines().rfind(|line| !line.is_empty() && !line.starts_with("command terminated"));
     let is_denied = said.contains("forbidden") || said.contains("must be logged in");
-    io::Error::new(
-        if is_denied { ErrorKind::PermissionDenied } else { ErrorKind::Other },
-        line.unwrap_or("kubectl has ended"),
-    )
+    let kind = if is_denied { ErrorKind::PermissionDenied } else { ErrorKind::Other };
+    io::Error::new(kind, line.unwrap_or("kubectl has ended"))
 }
 
 /// Returns the next step after a pod was not reached.
