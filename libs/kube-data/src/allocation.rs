@@ -22,44 +22,60 @@ pub fn reserve(value: &[u8], addresses: &[ServiceAddress]) -> Option<Vec<u8>> {
     let allocation = WireMessage::split(envelope.get(2).bytes)?;
     let range = allocation.text(2);
     let offsets: Vec<usize> = addresses.iter().filter_map(|address| offset(&range, *address)).collect();
+
     // The bitmap is one number, with its highest byte first.
     let mut bitmap: Vec<u8> = allocation.get(3).bytes.iter().rev().copied().collect();
-    bitmap.resize(bitmap.len().max(offsets.iter().max()? / 8 + 1), 0);
-    offsets.iter().for_each(|offset| bitmap[offset / 8] |= 1 << (offset % 8));
+    let bytes_needed = offsets.iter().max()? / 8 + 1;
+    bitmap.resize(bitmap.len().max(bytes_needed), 0);
+    for offset in &offsets {
+        bitmap[offset / 8] |= 1 << (offset % 8);
+    }
     bitmap.reverse();
-    Some([PROTOBUF_MAGIC, &with_field(&envelope, 2, &with_field(&allocation, 3, &bitmap)?)?].concat())
+
+    let allocation = with_field(&allocation, 3, &bitmap)?;
+    let envelope = with_field(&envelope, 2, &allocation)?;
+    Some([PROTOBUF_MAGIC, &envelope].concat())
 }
 
 /// Returns the bit of an address in a range such as `30000-32767` or `10.0.0.0/24`.
 fn offset(range: &str, address: ServiceAddress) -> Option<usize> {
-    let number = |ip| match ip {
-        IpAddr::V4(ip) => u128::from(ip.to_bits()),
-        IpAddr::V6(ip) => ip.to_bits(),
-    };
     let (at, first, count) = match address {
         ServiceAddress::NodePort(port) => {
             let (first, last) = range.split_once('-')?;
-            let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+            let first: u16 = first.parse().ok()?;
+            let last: u16 = last.parse().ok()?;
             (port.into(), first.into(), u128::from(last.checked_sub(first)?) + 1)
         }
         ServiceAddress::ClusterIp(ip) => {
             let (network, bits) = range.split_once('/')?;
             let network = network.parse().ok().filter(|of: &IpAddr| of.is_ipv4() == ip.is_ipv4())?;
-            let free_bits = if ip.is_ipv4() { 32u32 } else { 128 }.checked_sub(bits.parse().ok()?)?;
+            let all_bits: u32 = if ip.is_ipv4() { 32 } else { 128 };
+            let free_bits = all_bits.checked_sub(bits.parse().ok()?)?;
             // The address of the network itself has no bit.
-            (number(ip), number(network).checked_add(1)?, 1u128.checked_shl(free_bits)? - 1)
+            (number_of(ip), number_of(network).checked_add(1)?, 1u128.checked_shl(free_bits)? - 1)
         }
     };
+
     at.checked_sub(first).filter(|offset| *offset < count.min(BITS_MAX))?.try_into().ok()
+}
+
+fn number_of(ip: IpAddr) -> u128 {
+    match ip {
+        IpAddr::V4(ip) => u128::from(ip.to_bits()),
+        IpAddr::V6(ip) => ip.to_bits(),
+    }
 }
 
 /// Encodes a message whose fields are all bytes, with another value of one.
 fn with_field(message: &WireMessage<'_>, number: u64, bytes: &[u8]) -> Option<Vec<u8>> {
     let others = message.0.iter().filter(|field| field.number != number).map(|field| (field.number, field.bytes));
-    let (mut fields, mut out) = (others.chain([(number, bytes)]).collect::<Vec<_>>(), Vec::new());
+    let mut fields: Vec<_> = others.chain([(number, bytes)]).collect();
     fields.sort_by_key(|(number, _)| *number);
+
+    let mut out = Vec::new();
     for (number, bytes) in fields {
-        encode(u32::try_from(number).ok().filter(|number| (1..16).contains(number))?, &bytes.to_vec(), &mut out);
+        let number = u32::try_from(number).ok().filter(|number| (1..16).contains(number))?;
+        encode(number, &bytes.to_vec(), &mut out);
     }
     Some(out)
 }

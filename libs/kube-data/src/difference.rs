@@ -36,8 +36,10 @@ impl FieldChange {
         if !shows_secrets && versions.iter().any(KubeObject::has_secrets) {
             shown.iter_mut().for_each(KubeObject::mask);
         }
+
+        let sides = [0, 1].map(|at| Side { real: &versions[at].json, shown: &shown[at].json });
         let mut changes = Vec::new();
-        compare("", [0, 1].map(|at| Side { real: &versions[at].json, shown: &shown[at].json }), &mut changes);
+        compare("", sides, &mut changes);
         changes
     }
 }
@@ -60,7 +62,8 @@ impl<'a> Side<'a> {
     fn places(self, name: &str) -> Option<BTreeMap<&'a str, usize>> {
         let items = self.real.as_array()?;
         let places = items.iter().enumerate().filter_map(|(at, item)| Some((item[name].as_str()?, at)));
-        Some(places.collect::<BTreeMap<_, _>>()).filter(|places| places.len() == items.len())
+        let places: BTreeMap<_, _> = places.collect();
+        if places.len() == items.len() { Some(places) } else { None }
     }
 }
 
@@ -68,6 +71,7 @@ fn compare(path: &str, sides @ [before, after]: [Side<'_>; 2], changes: &mut Vec
     if before.real == after.real {
         return;
     }
+
     let found = changes.len();
     if path.len() <= PATH_BYTES_MAX && sides.iter().all(|side| side.shown.is_string() == side.real.is_string()) {
         for (step, part) in parts(sides) {
@@ -78,6 +82,7 @@ fn compare(path: &str, sides @ [before, after]: [Side<'_>; 2], changes: &mut Vec
             }
         }
     }
+
     if changes.len() == found {
         let path = path.trim_start_matches('.').to_string();
         changes.push(FieldChange { path, before: before.shown.clone(), after: after.shown.clone() });
@@ -89,14 +94,9 @@ fn parts(sides @ [before, after]: [Side<'_>; 2]) -> Vec<(String, [Side<'_>; 2])>
     if sides.iter().all(|side| side.real.is_object() || side.real.is_null()) {
         let names: BTreeSet<&String> =
             sides.iter().filter_map(|side| side.real.as_object()).flat_map(|map| map.keys()).collect();
-        let step = |name: &str| match !name.is_empty()
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
-        {
-            true => format!(".{name}"),
-            false => format!("[{}]", Value::from(name)),
-        };
-        return names.into_iter().map(|name| (step(name), sides.map(|side| side.get(name)))).collect();
+        return names.into_iter().map(|name| (step_to_field(name), sides.map(|side| side.get(name)))).collect();
     }
+
     for field in ITEM_NAMES {
         let (Some(old), Some(new)) = (before.places(field), after.places(field)) else { continue };
         let mut kept: Vec<_> = old.iter().filter_map(|(name, at)| Some((at, new.get(name)?))).collect();
@@ -110,12 +110,18 @@ fn parts(sides @ [before, after]: [Side<'_>; 2]) -> Vec<(String, [Side<'_>; 2])>
             return names.into_iter().map(|name| (format!("[{field}={name}]"), items(name))).collect();
         }
     }
+
     match sides.map(|side| side.real.as_array().map(Vec::len)) {
         [Some(old), Some(new)] if old == new => {
             (0..old).map(|at| (format!("[{at}]"), sides.map(|side| side.get(at)))).collect()
         }
         _ => Vec::new(),
     }
+}
+
+fn step_to_field(name: &str) -> String {
+    let is_word = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    if is_word { format!(".{name}") } else { format!("[{}]", Value::from(name)) }
 }
 
 #[cfg(test)]

@@ -63,28 +63,41 @@ pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_string()
 }
 
+fn owner_of(reference: &Value) -> ObjectOwner {
+    ObjectOwner {
+        kind: text(&reference["kind"]),
+        name: text(&reference["name"]),
+        uid: text(&reference["uid"]),
+        is_controller: reference["controller"] == true,
+    }
+}
+
+fn addresses_of_service(spec: &Value) -> Vec<ServiceAddress> {
+    let ips = items(&spec["clusterIPs"]).chain([&spec["clusterIP"]]);
+    let ips = ips.filter_map(|ip| ip.as_str()?.parse().ok()).map(ServiceAddress::ClusterIp);
+
+    let ports = items(&spec["ports"]).map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
+    let ports = ports.filter_map(Value::as_u64).map(ServiceAddress::NodePort);
+
+    ips.chain(ports).collect()
+}
+
 impl ObjectFacts {
     pub fn of(object: &KubeObject) -> Self {
-        let (json, metadata, spec) = (&object.json, &object.json["metadata"], &object.json["spec"]);
-        let owner = |of: &Value| ObjectOwner {
-            kind: text(&of["kind"]),
-            name: text(&of["name"]),
-            uid: text(&of["uid"]),
-            is_controller: of["controller"] == true,
-        };
-        let ips = items(&spec["clusterIPs"]).chain([&spec["clusterIP"]]).filter_map(|ip| ip.as_str()?.parse().ok());
-        let ports = items(&spec["ports"]).map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
-        let addresses =
-            ips.map(ServiceAddress::ClusterIp).chain(ports.filter_map(Value::as_u64).map(ServiceAddress::NodePort));
+        let json = &object.json;
+        let metadata = &json["metadata"];
+        let spec = &json["spec"];
+        let is_service = json["apiVersion"] == "v1" && json["kind"] == "Service";
         let version = |of: &Value| format!("{}/{}", text(&spec["group"]), text(&of["name"]));
+
         ObjectFacts {
             api_version: text(&json["apiVersion"]),
             uid: text(&metadata["uid"]),
             deleted_at: text(&metadata["deletionTimestamp"]),
             grace_seconds: metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0),
             has_finalizers: items(&metadata["finalizers"]).next().is_some(),
-            owners: items(&metadata["ownerReferences"]).map(owner).collect(),
-            addresses: addresses.filter(|_| json["apiVersion"] == "v1" && json["kind"] == "Service").collect(),
+            owners: items(&metadata["ownerReferences"]).map(owner_of).collect(),
+            addresses: if is_service { addresses_of_service(spec) } else { Vec::new() },
             volume: text(&spec["volumeName"]),
             claim_uid: text(&spec["claimRef"]["uid"]),
             account_uid: text(&metadata["annotations"]["kubernetes.io/service-account.uid"]),

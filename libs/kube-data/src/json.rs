@@ -12,7 +12,9 @@ pub(crate) const LEVELS_MAX: usize = 1_000;
 pub(crate) fn read(text: &[u8], lost: &mut usize) -> Option<Value> {
     let mut parser = SliceJsonParser::new(text);
     // The lists and maps that have begun, each with the name that it has in its parent.
-    let (mut open, mut name) = (Vec::new(), String::new());
+    let mut open = Vec::new();
+    let mut name = String::new();
+
     loop {
         let value = match parser.next()?.ok()? {
             JsonEvent::ObjectKey(key) => {
@@ -35,10 +37,12 @@ pub(crate) fn read(text: &[u8], lost: &mut usize) -> Option<Value> {
             JsonEvent::Boolean(value) => value.into(),
             JsonEvent::Null => Value::Null,
         };
+
         match open.last_mut() {
             Some((_, Value::Object(fields))) => _ = fields.insert(std::mem::take(&mut name), value),
             Some((_, list)) => list.as_array_mut()?.push(value),
-            None => return parser.next().is_none().then_some(value),
+            None if parser.next().is_none() => return Some(value),
+            None => return None,
         }
     }
 }

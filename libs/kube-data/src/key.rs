@@ -59,7 +59,11 @@ impl ObjectName {
 
     /// Returns the name and the version of the Helm release that it records.
     pub fn recorded_release(&self) -> Option<(&str, u64)> {
-        let rest = self.name.strip_prefix(RELEASE_RECORD).filter(|_| self.is("secrets") || self.is("configmaps"))?;
+        if !self.is("secrets") && !self.is("configmaps") {
+            return None;
+        }
+
+        let rest = self.name.strip_prefix(RELEASE_RECORD)?;
         let (release, version) = rest.rsplit_once(".v")?;
         Some((release, version.parse().ok()?))
     }
@@ -94,10 +98,13 @@ impl KeyLayout {
     /// Notes the prefix of a key that has one of the [`PREFIX_MARKERS`].
     pub fn learn(&mut self, key: &[u8]) {
         let Some((folder, name)) = str::from_utf8(key).ok().and_then(|key| key.rsplit_once('/')) else { return };
-        let prefix = (folder.strip_suffix("/namespaces").filter(|_| name == "kube-system"))
-            .or_else(|| folder.strip_suffix("/masterleases"))
-            .or_else(|| folder.strip_suffix("/leases/kube-system"));
-        if let Some(prefix) = prefix.filter(|of| of.len() <= PREFIX_BYTES_MAX && self.prefixes.len() < PREFIXES_MAX) {
+        let prefix = match folder.strip_suffix("/namespaces") {
+            Some(prefix) if name == "kube-system" => Some(prefix),
+            _ => folder.strip_suffix("/masterleases").or_else(|| folder.strip_suffix("/leases/kube-system")),
+        };
+
+        let Some(prefix) = prefix else { return };
+        if prefix.len() <= PREFIX_BYTES_MAX && self.prefixes.len() < PREFIXES_MAX {
             self.prefixes.insert(prefix.to_string());
         }
     }
@@ -110,6 +117,7 @@ impl KeyLayout {
     /// Returns what a key says of its object.
     pub fn name(&self, key: &[u8]) -> ObjectName {
         let Ok(text) = str::from_utf8(key) else { return plain(&key.escape_ascii().to_string()) };
+
         // The shortest prefix counts, because the name of a namespace can look like a marker.
         let mut splits = text.match_indices('/').map(|(at, _)| (&text[..at], &text[at + 1..]));
         let found = splits.find(|(prefix, _)| *prefix == PREFIX_DEFAULT || self.prefixes.contains(*prefix));
@@ -128,24 +136,35 @@ fn of_openshift(key: &str) -> Option<ObjectName> {
 
 fn of_kubernetes(prefix: &str, path: &str) -> Option<ObjectName> {
     // An aggregated API server puts a group of its own before that of the resource.
-    let is_grouped = |path: &str| path.split_once('/').is_some_and(|(first, _)| first.contains('.'));
-    let path =
-        path.split_once('/').filter(|(_, rest)| is_grouped(path) && is_grouped(rest)).map_or(path, |(_, rest)| rest);
+    let path = match path.split_once('/') {
+        Some((_, rest)) if begins_with_group(path) && begins_with_group(rest) => rest,
+        _ => path,
+    };
+
     let renamed = RENAMED.iter().find_map(|(name, stored)| Some((name, path.strip_prefix(stored)?.strip_prefix('/')?)));
     let (resource, rest) = match (renamed, path.split_once('/')?) {
         (Some((name, rest)), _) => (name.to_string(), rest),
         (None, (group, rest)) if group.contains('.') => {
-            rest.split_once('/').map(|(resource, rest)| (format!("{resource}.{group}"), rest))?
+            let (resource, rest) = rest.split_once('/')?;
+            (format!("{resource}.{group}"), rest)
         }
         (None, (resource, rest)) => (resource.to_string(), rest),
     };
+
     let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
-    (!name.is_empty() && !name.contains('/')).then(|| ObjectName {
+    if name.is_empty() || name.contains('/') {
+        return None;
+    }
+    Some(ObjectName {
         prefix: Some(prefix.to_string()),
         namespace: namespace.to_string(),
         resource,
         name: name.to_string(),
     })
+}
+
+fn begins_with_group(path: &str) -> bool {
+    path.split_once('/').is_some_and(|(first, _)| first.contains('.'))
 }
 
 fn plain(key: &str) -> ObjectName {

@@ -41,6 +41,7 @@ impl FromStr for LabelSelector {
             is_in_set = letter == '(' || (is_in_set && letter != ')');
             letter == ',' && !is_in_set
         });
+
         let requirements = parts.map(|part| requirement(part.trim())).collect::<Option<_>>();
         let requirements = requirements.ok_or("want a label selector such as app=web,tier!=db or 'app in (web,db)'")?;
         Ok(LabelSelector { text: text.to_string(), requirements })
@@ -53,16 +54,25 @@ fn requirement(text: &str) -> Option<Requirement> {
         (key, Some(value), is_negated)
     } else if let Some((head, set)) = text.split_once('(') {
         let (key, operator) = head.trim().split_once(' ')?;
-        let is_negated = ["in", "notin"].iter().position(|known| *known == operator.trim())? == 1;
+        let is_negated = match operator.trim() {
+            "in" => false,
+            "notin" => true,
+            _ => return None,
+        };
         (key, Some(set.strip_suffix(')')?), is_negated)
     } else {
         (text.strip_prefix('!').unwrap_or(text), None, text.starts_with('!'))
     };
+
     let key = key.trim().to_string();
     let values: Option<Vec<String>> = values.map(|set| set.split(',').map(|value| value.trim().into()).collect());
-    let is_word = |word: &String| word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./".contains(letter));
-    let is_valid = !key.is_empty() && is_word(&key) && values.iter().flatten().all(is_word);
-    is_valid.then_some(Requirement { key, values, is_negated })
+
+    let is_valid = !key.is_empty() && is_word(&key) && values.iter().flatten().all(|value| is_word(value));
+    if is_valid { Some(Requirement { key, values, is_negated }) } else { None }
+}
+
+fn is_word(text: &str) -> bool {
+    text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./".contains(letter))
 }
 
 #[cfg(test)]

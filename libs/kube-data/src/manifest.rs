@@ -4,9 +4,9 @@ use serde_json::{Map, Value};
 
 use crate::object::{KubeObject, take};
 
-/// What belongs to one life of an object, by kind. A kube-apiserver refuses it for a new object of
-/// that name, or a controller owns it. Blanks separate the names of a path.
-const OF_ONE_LIFE: [(&str, &str); 24] = [
+/// What belongs to one incarnation of an object, by kind. A kube-apiserver refuses it for a new
+/// object of that name, or a controller owns it. Blanks separate the names of a path.
+const OF_ONE_INCARNATION: [(&str, &str); 24] = [
     (ANY, "metadata uid"),
     (ANY, "metadata creationTimestamp"),
     (ANY, "metadata generation"),
@@ -49,8 +49,14 @@ impl KubeObject {
         let own_kind = format!("{} {}", text("apiVersion"), text("kind"));
         // The author of such a Job or Service has chosen the selector, or to have no address.
         let is_chosen = self.json["spec"]["manualSelector"] == true || self.json["spec"]["clusterIP"] == "None";
+
         let mut removed = Value::Object(Map::new());
-        for (_, path) in OF_ONE_LIFE.iter().filter(|(kind, _)| *kind == ANY || (*kind == own_kind && !is_chosen)) {
+        for (kind, path) in OF_ONE_INCARNATION {
+            let applies = kind == ANY || (kind == own_kind && !is_chosen);
+            if !applies {
+                continue;
+            }
+
             let Some((parents, name)) = path.rsplit_once(' ') else { continue };
             let parent = parents.split(' ').try_fold(&mut self.json, |map, name| map.get_mut(name));
             if let Some(value) = parent.and_then(|parent| take(parent, name)) {

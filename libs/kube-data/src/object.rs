@@ -57,9 +57,11 @@ impl KubeObject {
     /// Returns the last second in which a manager has set a field, and the managers of that second.
     pub fn last_managers(&self) -> Option<(i64, Vec<String>)> {
         let entries = self.json["metadata"]["managedFields"].as_array()?.iter().filter_map(|entry| {
-            Some((DateTime::parse_from_rfc3339(entry["time"].as_str()?).ok()?.timestamp(), entry["manager"].as_str()?))
+            let time = DateTime::parse_from_rfc3339(entry["time"].as_str()?).ok()?;
+            Some((time.timestamp(), entry["manager"].as_str()?))
         });
         let entries: BTreeSet<(i64, &str)> = entries.collect();
+
         let (last, _) = *entries.last()?;
         Some((last, entries.range((last, "")..).map(|(_, name)| name.to_string()).collect()))
     }
@@ -69,6 +71,7 @@ impl KubeObject {
         let mut entries: Vec<&Value> =
             self.json["metadata"]["managedFields"].as_array().into_iter().flatten().collect();
         entries.sort_by_key(|entry| std::cmp::Reverse(entry["time"].as_str()));
+
         let mut names: Vec<String> =
             entries.iter().filter_map(|entry| Some(entry["manager"].as_str()?.into())).collect();
         names.dedup();
@@ -76,15 +79,18 @@ impl KubeObject {
     }
 
     pub fn remove_managed_fields(&mut self) {
-        self.json.get_mut("metadata").and_then(|metadata| take(metadata, "managedFields"));
+        if let Some(metadata) = self.json.get_mut("metadata") {
+            take(metadata, "managedFields");
+        }
     }
 
     /// Replaces the data of a Secret by text that is no base64, so that no kube-apiserver takes it.
     /// Annotations are masked too, because `kubectl apply` and others keep the data there too.
     pub fn mask(&mut self) {
         for path in ["/data", "/stringData", "/metadata/annotations"] {
-            let values = self.json.pointer_mut(path).and_then(Value::as_object_mut).into_iter();
-            values.flat_map(|map| map.values_mut()).for_each(|value| *value = json!("<masked>"));
+            if let Some(map) = self.json.pointer_mut(path).and_then(Value::as_object_mut) {
+                map.values_mut().for_each(|value| *value = json!("<masked>"));
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! back to an earlier state. A kube-apiserver refuses that, but it does not see a write to its
 //! store.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::key::{CRDS, ObjectName};
 
@@ -61,24 +61,28 @@ pub fn set_field(object: &mut Value, pointer: &str, value: Option<Value>) {
 
 /// Returns the content of `former` with the identity, status and one-way fields of `latest`.
 pub fn with_progress(name: &ObjectName, former: &Value, latest: &Value) -> Value {
-    let (mut merged, mut fields) = (former.clone(), fields_of(&ONE_WAY, name));
+    let mut fields = fields_of(&ONE_WAY, name);
     let addresses = [former, latest].map(|service| service["spec"]["clusterIP"].as_str());
     if name.is("services") && matches!(addresses, [Some(was), Some(is)] if was != is) {
         fields.extend(ADDRESS);
     }
-    fields.into_iter().for_each(|field| set_field(&mut merged, field, latest.pointer(field).cloned()));
 
-    let annotations = |object: &Value| object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
-    let is_one_way = |key: &String| ONE_WAY_ANNOTATIONS.iter().any(|beginning| key.starts_with(beginning));
-    let mut kept = annotations(former);
-    kept.retain(|key, _| !is_one_way(key));
-    kept.extend(annotations(latest).into_iter().filter(|(key, _)| is_one_way(key)));
-    set_field(&mut merged, "/metadata/annotations", (!kept.is_empty()).then_some(kept.into()));
+    let mut merged = former.clone();
+    for field in fields {
+        set_field(&mut merged, field, latest.pointer(field).cloned());
+    }
+
+    let mut kept = annotations_of(former);
+    kept.retain(|key, _| !is_one_way_annotation(key));
+    kept.extend(annotations_of(latest).into_iter().filter(|(key, _)| is_one_way_annotation(key)));
+    let annotations = if kept.is_empty() { None } else { Some(kept.into()) };
+    set_field(&mut merged, "/metadata/annotations", annotations);
 
     if has_other_content(&merged, latest) {
         // Controllers take a change for done unless the generation has grown.
         let generation = latest["metadata"]["generation"].as_i64();
         set_field(&mut merged, "/metadata/generation", generation.map(|number| json!(number.saturating_add(1))));
+
         // This field of the status alone names the template of the pods below a partition.
         if name.is("statefulsets") && former["status"]["currentRevision"] != former["status"]["updateRevision"] {
             set_field(&mut merged, "/status/currentRevision", former.pointer("/status/currentRevision").cloned());
@@ -87,14 +91,25 @@ pub fn with_progress(name: &ObjectName, former: &Value, latest: &Value) -> Value
     merged
 }
 
+fn annotations_of(object: &Value) -> Map<String, Value> {
+    object["metadata"]["annotations"].as_object().cloned().unwrap_or_default()
+}
+
+fn is_one_way_annotation(key: &str) -> bool {
+    ONE_WAY_ANNOTATIONS.iter().any(|beginning| key.starts_with(beginning))
+}
+
 /// Returns whether two versions differ in more than their status and their bookkeeping.
 pub fn has_other_content(one: &Value, other: &Value) -> bool {
-    let content = |object: &Value| {
-        let (mut content, ignored) = (object.clone(), ["/status", "/metadata/managedFields", "/metadata/generation"]);
-        ignored.into_iter().for_each(|field| set_field(&mut content, field, None));
-        content
-    };
-    content(one) != content(other)
+    content_of(one) != content_of(other)
+}
+
+fn content_of(object: &Value) -> Value {
+    let mut content = object.clone();
+    for ignored in ["/status", "/metadata/managedFields", "/metadata/generation"] {
+        set_field(&mut content, ignored, None);
+    }
+    content
 }
 
 /// Returns whether an object that was made anew can take the content of the `former` one.
@@ -113,7 +128,10 @@ pub fn without_deletion(name: &ObjectName, present: &Value, unmarked: &Value) ->
         // Their status makes the kube-apiserver refuse new objects.
         fields.extend(["/status", "/spec/finalizers"]);
     }
+
     let mut object = present.clone();
-    fields.into_iter().for_each(|field| set_field(&mut object, field, unmarked.pointer(field).cloned()));
+    for field in fields {
+        set_field(&mut object, field, unmarked.pointer(field).cloned());
+    }
     object
 }

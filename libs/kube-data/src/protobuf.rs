@@ -38,7 +38,8 @@ pub(crate) struct Field {
 
 impl Definitions {
     fn parse(text: &'static str) -> Self {
-        let (mut all, mut current) = (Definitions::default(), "");
+        let mut all = Definitions::default();
+        let mut current = "";
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["kind", version, kind, of] => _ = all.kinds.insert((version, kind), of),
@@ -90,8 +91,10 @@ impl<'a> WireMessage<'a> {
                 5 => (0, 4),
                 _ => return None,
             };
+
             let bytes = rest.split_off(..length)?;
-            fields.push(WireField { number: tag >> 3, varint, bytes, encoded: start.get(..start.len() - rest.len())? });
+            let encoded = start.get(..start.len() - rest.len())?;
+            fields.push(WireField { number: tag >> 3, varint, bytes, encoded });
         }
         Some(WireMessage(fields))
     }
@@ -121,12 +124,15 @@ impl ProtobufDecoder {
     /// Returns the object and whether its kind is known. Of another kind it returns the metadata.
     pub(crate) fn object(&mut self, version: &str, kind: &str, bytes: &[u8]) -> Option<(Value, bool)> {
         let known = type_of(version, kind);
-        Some((self.message(known.unwrap_or(ANY_KIND), &WireMessage::split(bytes)?)?, known.is_some()))
+        let object = self.message(known.unwrap_or(ANY_KIND), &WireMessage::split(bytes)?)?;
+        Some((object, known.is_some()))
     }
 
     pub(crate) fn message(&mut self, kind: &str, wire: &WireMessage<'_>) -> Option<Value> {
-        let (fields, mut object) = (fields_of(kind), Map::new());
+        let fields = fields_of(kind);
         self.unknown_fields += wire.0.iter().filter(|of| fields.iter().all(|field| field.number != of.number)).count();
+
+        let mut object = Map::new();
         for &Field { number, name, kind, presence } in fields {
             let value = match (wire.all(number).next_back(), presence) {
                 (None, "optional" | "nonzero") => continue,
@@ -134,23 +140,24 @@ impl ProtobufDecoder {
                 (last, _) => match (kind.strip_prefix("[]"), kind.strip_prefix("map:")) {
                     (Some(kind), _) => wire.all(number).map(|item| self.value(kind, item)).collect::<Option<_>>()?,
                     (_, Some(kind)) => {
-                        let entry = |of: WireField<'_>| {
-                            let entry = WireMessage::split(of.bytes)?;
-                            Some((entry.text(1), self.value(kind, entry.get(2))?))
-                        };
-                        Value::Object(wire.all(number).map(entry).collect::<Option<_>>()?)
+                        Value::Object(wire.all(number).map(|entry| self.map_entry(kind, entry)).collect::<Option<_>>()?)
                     }
                     (None, None) => self.value(kind, last.unwrap_or_default())?,
                 },
             };
+
             match (name, value) {
                 ("-", Value::Object(inlined)) => object.extend(inlined),
-                (_, value)
-                    if presence == "nonzero" && (value.is_null() || value == "" || value == 0 || value == false) => {}
+                (_, value) if presence == "nonzero" && is_zero(&value) => {}
                 (_, value) => _ = object.insert(name.to_string(), value),
             }
         }
         Some(Value::Object(object))
+    }
+
+    fn map_entry(&mut self, kind: &str, field: WireField<'_>) -> Option<(String, Value)> {
+        let entry = WireMessage::split(field.bytes)?;
+        Some((entry.text(1), self.value(kind, entry.get(2))?))
     }
 
     pub(crate) fn value(&mut self, kind: &str, field: WireField<'_>) -> Option<Value> {
@@ -161,14 +168,11 @@ impl ProtobufDecoder {
             "int" => return Some(field.varint.cast_signed().into()),
             _ => WireMessage::split(field.bytes)?,
         };
-        let time = |format| {
-            let time = DateTime::from_timestamp(wire.get(1).varint.cast_signed(), wire.get(2).varint.try_into().ok()?);
-            Some(time?.to_rfc3339_opts(format, true).into())
-        };
+
         match kind {
             "time" | "microtime" if wire.0.is_empty() => Some(Value::Null),
-            "time" => time(SecondsFormat::Secs),
-            "microtime" => time(SecondsFormat::Micros),
+            "time" => time_of(&wire, SecondsFormat::Secs),
+            "microtime" => time_of(&wire, SecondsFormat::Micros),
             "quantity" if wire.0.is_empty() => Some("0".into()),
             "quantity" => self.value("string", wire.get(1)),
             "intorstring" if wire.get(1).varint == 0 => self.value("int", wire.get(2)),
@@ -178,9 +182,22 @@ impl ProtobufDecoder {
             "strings" => wire.all(1).map(|item| self.value("string", item)).collect(),
             _ if self.depth == DEPTH_MAX || self.messages == MESSAGES_MAX => None,
             _ => {
-                (self.depth, self.messages) = (self.depth + 1, self.messages + 1);
-                self.message(kind, &wire).inspect(|_| self.depth -= 1)
+                self.depth += 1;
+                self.messages += 1;
+                let message = self.message(kind, &wire)?;
+                self.depth -= 1;
+                Some(message)
             }
         }
     }
+}
+
+fn time_of(wire: &WireMessage<'_>, format: SecondsFormat) -> Option<Value> {
+    let seconds = wire.get(1).varint.cast_signed();
+    let nanoseconds = wire.get(2).varint.try_into().ok()?;
+    Some(DateTime::from_timestamp(seconds, nanoseconds)?.to_rfc3339_opts(format, true).into())
+}
+
+fn is_zero(value: &Value) -> bool {
+    value.is_null() || value == "" || value == 0 || value == false
 }

@@ -54,19 +54,41 @@ struct WantedResource {
 impl WantedResource {
     fn has(&self, object: &ObjectName) -> bool {
         let (plural, group) = object.resource.split_once('.').unwrap_or((&object.resource, ""));
-        // The keys of most built-in resources lack their group.
-        let is_built_in =
-            |of: &str| ["apps", "autoscaling", "batch", "policy"].contains(&of) || of.ends_with(".k8s.io");
-        let is_group = |wanted: &String| {
-            wanted == group
-                || (group.is_empty() && is_built_in(wanted))
-                || (group == OPENSHIFT_GROUP && wanted.ends_with(OPENSHIFT_GROUP))
-        };
         object.prefix.is_some()
             && self.plurals.iter().any(|of| of == plural)
-            && self.group.as_ref().is_none_or(is_group)
+            && self.group.as_ref().is_none_or(|wanted| matches_group(wanted, group))
             && self.name.as_ref().is_none_or(|name| *name == object.name)
     }
+}
+
+/// Returns whether a group that was typed means the one that a key has.
+fn matches_group(wanted: &str, of_key: &str) -> bool {
+    // The keys of most built-in resources lack their group.
+    let is_built_in = ["apps", "autoscaling", "batch", "policy"].contains(&wanted) || wanted.ends_with(".k8s.io");
+    wanted == of_key
+        || (of_key.is_empty() && is_built_in)
+        || (of_key == OPENSHIFT_GROUP && wanted.ends_with(OPENSHIFT_GROUP))
+}
+
+fn plurals_of(word: &str) -> Vec<String> {
+    let mut plurals = vec![word.to_string(), format!("{word}s"), format!("{word}es")];
+    if let Some(stem) = word.strip_suffix('y') {
+        plurals.push(format!("{stem}ies"));
+    }
+    if let Some(long) = SHORT_NAMES.split_whitespace().find_map(|pair| pair.strip_prefix(word)?.strip_prefix('=')) {
+        plurals.push(long.to_string());
+    }
+    if word == "all" {
+        plurals.extend(ALL.map(String::from));
+    }
+    plurals
+}
+
+/// Returns `apps` for `v1.apps`, because keys have no version.
+fn without_version(group: &str) -> &str {
+    let Some((first, rest)) = group.split_once('.') else { return group };
+    let is_version = first.strip_prefix('v').is_some_and(|number| number.starts_with(|c: char| c.is_ascii_digit()));
+    if is_version { rest } else { group }
 }
 
 impl ObjectSelection {
@@ -74,21 +96,18 @@ impl ObjectSelection {
     pub fn add(&mut self, text: &str) {
         if text.starts_with('/') {
             return self.keys.push(text.to_string());
-        } else if text.contains(',') && !text.contains('/') {
+        }
+        if text.contains(',') && !text.contains('/') {
             return text.split(',').for_each(|text| self.add(text));
         }
+
         let (resource, name) = text.split_once('/').map_or((text, None), |(of, name)| (of, Some(name.to_string())));
         let resource = resource.trim().to_lowercase();
         let (word, group) = resource.split_once('.').map_or((&resource[..], None), |(of, group)| (of, Some(group)));
-        let long = SHORT_NAMES.split_whitespace().find_map(|pair| pair.strip_prefix(word)?.strip_prefix('='));
-        let mut plurals = vec![word.to_string(), format!("{word}s"), format!("{word}es")];
-        plurals.extend(word.strip_suffix('y').map(|stem| format!("{stem}ies")).into_iter().chain(long.map(Into::into)));
-        plurals.extend(ALL.into_iter().filter(|_| word == "all").map(String::from));
-        // Keys have no version.
-        let is_version = |of: &str| of.strip_prefix('v').is_some_and(|of| of.starts_with(|c: char| c.is_ascii_digit()));
-        let group =
-            group.map(|of| of.split_once('.').filter(|(version, _)| is_version(version)).map_or(of, |(_, of)| of));
-        self.resources.push(WantedResource { text: text.to_string(), plurals, group: group.map(Into::into), name });
+
+        let plurals = plurals_of(word);
+        let group = group.map(|group| without_version(group).to_string());
+        self.resources.push(WantedResource { text: text.to_string(), plurals, group, name });
     }
 
     /// Returns true if it leaves out nothing but other namespaces.
@@ -99,20 +118,27 @@ impl ObjectSelection {
     /// Returns each namespace, resource, name and key by itself, as text and as a selection.
     pub fn terms(&self) -> Vec<(String, ObjectSelection)> {
         let none = || ObjectSelection { namespaces: self.namespaces.clone(), ..ObjectSelection::default() };
-        let namespace =
-            |of: &String| (format!("namespace {of}"), ObjectSelection { namespaces: vec![of.clone()], ..none() });
-        let namespaces = self.namespaces.iter().filter(|_| self.has_all_resources()).map(namespace);
-        let keys = self.keys.iter().map(|of| (of.clone(), ObjectSelection { keys: vec![of.clone()], ..none() }));
-        let prefixes =
-            self.prefixes.iter().map(|of| (of.clone(), ObjectSelection { prefixes: vec![of.clone()], ..none() }));
-        let resources = self
-            .resources
-            .iter()
-            .map(|of| (of.text.clone(), ObjectSelection { resources: vec![of.clone()], ..none() }));
-        let release = |name: &String| {
-            (format!("the Helm release {name}"), ObjectSelection { releases: vec![name.clone()], ..none() })
-        };
-        namespaces.chain(keys).chain(prefixes).chain(resources).chain(self.releases.iter().map(release)).collect()
+        let mut terms = Vec::new();
+
+        if self.has_all_resources() {
+            for name in &self.namespaces {
+                terms.push((format!("namespace {name}"), ObjectSelection { namespaces: vec![name.clone()], ..none() }));
+            }
+        }
+        for key in &self.keys {
+            terms.push((key.clone(), ObjectSelection { keys: vec![key.clone()], ..none() }));
+        }
+        for prefix in &self.prefixes {
+            terms.push((prefix.clone(), ObjectSelection { prefixes: vec![prefix.clone()], ..none() }));
+        }
+        for resource in &self.resources {
+            terms.push((resource.text.clone(), ObjectSelection { resources: vec![resource.clone()], ..none() }));
+        }
+        for name in &self.releases {
+            let text = format!("the Helm release {name}");
+            terms.push((text, ObjectSelection { releases: vec![name.clone()], ..none() }));
+        }
+        terms
     }
 
     /// Returns each exception by itself, as text and as a selection.
@@ -141,27 +167,28 @@ impl ObjectSelection {
     pub fn has(&self, key: &[u8], object: &ObjectName) -> bool {
         let namespace = if object.is("namespaces") { &object.name } else { &object.namespace };
         let is_inside = self.namespaces.is_empty() || self.namespaces.contains(namespace);
-        match self.names(key, object) {
+        if self.names(key, object) {
             // `kubectl` too ignores the namespace for a cluster-wide object.
-            true => is_inside || object.namespace.is_empty(),
-            false => {
-                is_inside
-                    && (self.has_all_resources()
-                        || self.resources.iter().any(|of| of.has(object))
-                        || self.has_release_of(object)
-                        || self.prefixes.iter().any(|of| key.starts_with(of.as_bytes())))
-            }
+            return is_inside || object.namespace.is_empty();
         }
+        if !is_inside {
+            return false;
+        }
+
+        self.has_all_resources()
+            || self.resources.iter().any(|of| of.has(object))
+            || self.has_release_of(object)
+            || self.prefixes.iter().any(|of| key.starts_with(of.as_bytes()))
     }
 
     /// Returns texts of which each selected key contains one. Empty: any key may be selected.
     pub fn key_parts(&self) -> Vec<Vec<u8>> {
         let mut parts: Vec<String> = self.keys.iter().chain(&self.prefixes).cloned().collect();
         parts.extend(self.releases.iter().map(|release| format!("/{RELEASE_RECORD}{release}.v")));
-        let of_namespaces = || self.namespaces.iter().flat_map(|of| [format!("/{of}/"), format!("/namespaces/{of}")]);
         if self.has_all_resources() {
-            parts.extend(of_namespaces());
+            parts.extend(self.namespaces.iter().flat_map(|of| [format!("/{of}/"), format!("/namespaces/{of}")]));
         }
+
         for WantedResource { plurals, name, .. } in &self.resources {
             let tails = match name {
                 Some(name) if self.namespaces.is_empty() => {
@@ -172,10 +199,12 @@ impl ObjectSelection {
                 None if self.namespaces.is_empty() => vec![String::new()],
                 None => self.namespaces.clone(),
             };
+
             // A custom resource may have the name of one that is stored under another.
             let stored = plurals.iter().flat_map(|of| [of, stored_as(of)]);
             parts.extend(stored.flat_map(|of| tails.iter().map(move |tail| format!("/{of}/{tail}"))));
         }
+
         parts.dedup();
         parts.into_iter().map(String::into_bytes).collect()
     }

@@ -38,7 +38,10 @@ pub struct ObjectTraits {
 impl ObjectTraits {
     pub fn of(object: &KubeObject) -> Self {
         let json = &object.json;
-        let (metadata, spec, status) = (&json["metadata"], &json["spec"], &json["status"]);
+        let metadata = &json["metadata"];
+        let spec = &json["spec"];
+        let status = &json["status"];
+
         let annotation = |name: &str| text(&metadata["annotations"][name]);
         let labels = metadata["labels"].as_object().into_iter().flatten();
         let release = (annotation("meta.helm.sh/release-namespace"), annotation("meta.helm.sh/release-name"));
@@ -52,9 +55,12 @@ impl ObjectTraits {
             stored_versions: items(&status["storedVersions"]).map(stored_version).collect(),
             ..ObjectTraits::default()
         };
+
         let count = |field: &str| status[field].as_u64().unwrap_or(0);
         let api_version = text(&json["apiVersion"]);
-        match (api_version.split_once('/').map_or("", |(group, _)| group), json["kind"].as_str().unwrap_or_default()) {
+        let group = api_version.split_once('/').map_or("", |(group, _)| group);
+        let kind = json["kind"].as_str().unwrap_or_default();
+        match (group, kind) {
             ("", "Service") => traits.has_selector = spec["selector"].as_object().is_some_and(|map| !map.is_empty()),
             ("", "Node") => {
                 let ranges = items(&spec["podCIDRs"]).chain([&spec["podCIDR"]]).filter_map(Value::as_str);

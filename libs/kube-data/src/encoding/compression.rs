@@ -24,10 +24,14 @@ pub(super) fn unpack(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     if !value.starts_with(MAGIC) {
         return Some(value.into());
     }
+
     let (head @ [.., algorithm], rest) = value.split_first_chunk::<5>()?;
     let (checksum, body) = rest.split_first_chunk()?;
+    if crc32c::crc32c_append(crc32c::crc32c(head), body) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+
     match *algorithm {
-        _ if crc32c::crc32c_append(crc32c::crc32c(head), body) != u32::from_le_bytes(*checksum) => None,
         VERBATIM => Some(body.into()),
         DEFLATE => inflate(body).map(Cow::from),
         _ => None,
@@ -36,8 +40,11 @@ pub(super) fn unpack(value: &[u8]) -> Option<Cow<'_, [u8]>> {
 
 fn inflate(mut body: &[u8]) -> Option<Vec<u8>> {
     let length = usize::try_from(decode_varint(&mut body).ok()?).ok().filter(|length| *length <= LENGTH_MAX)?;
-    let (mut plain, mut inflater) = (vec![0; length], Decompress::new(false));
+
+    let mut plain = vec![0; length];
+    let mut inflater = Decompress::new(false);
     let status = inflater.decompress(body, &mut plain, FlushDecompress::Finish).ok()?;
-    let is_exact = (inflater.total_in(), inflater.total_out()) == (body.len() as u64, length as u64);
-    (status == Status::StreamEnd && is_exact).then_some(plain)
+
+    let is_exact = inflater.total_in() == body.len() as u64 && inflater.total_out() == length as u64;
+    if status == Status::StreamEnd && is_exact { Some(plain) } else { None }
 }

@@ -27,20 +27,25 @@ const COPIED_BYTES_MAX: usize = 16 << 20;
 pub(crate) fn serve(crd: &mut Value) {
     let versions = crd["spec"]["versions"].as_array().map_or(0, Vec::len);
     let shared = SHARED.iter().filter_map(|(in_spec, _)| crd["spec"].get(in_spec));
-    if shared.map(|field| field.to_string().len()).sum::<usize>().saturating_mul(versions) > COPIED_BYTES_MAX {
+    let shared_bytes: usize = shared.map(|field| field.to_string().len()).sum();
+    if shared_bytes.saturating_mul(versions) > COPIED_BYTES_MAX {
         return;
     }
+
     let Some(spec) = change_version(crd, STORED, SERVED) else { return };
     take(spec, "version");
     if spec["preserveUnknownFields"] != true {
         take(spec, "preserveUnknownFields");
     }
+
     for (in_spec, in_version) in SHARED {
         if let Some(shared) = take(spec, in_spec) {
             maps_in(spec, "versions").for_each(|version| version[in_version] = shared.clone());
         }
     }
+
     rename_in_columns(spec, "JSONPath", "jsonPath");
+
     if let Some(conversion) = spec.get_mut("conversion") {
         for (stored, served) in WEBHOOK {
             if let Some(value) = take(conversion, stored) {
@@ -59,6 +64,7 @@ pub(super) fn store(crd: &mut Value) {
     // In `v1beta1` it is true unless it is given.
     spec["preserveUnknownFields"] = json!(spec["preserveUnknownFields"] == true);
     rename_in_columns(spec, "jsonPath", "JSONPath");
+
     for (in_spec, in_version) in SHARED {
         let first = spec["versions"][0][in_version].clone();
         if !first.is_null() && maps_in(spec, "versions").all(|version| version.get(in_version) == Some(&first)) {
@@ -66,11 +72,14 @@ pub(super) fn store(crd: &mut Value) {
             spec[in_spec] = first;
         }
     }
+
     if let Some(conversion) = spec.get_mut("conversion")
         && let Some(mut webhook) = take(conversion, "webhook")
     {
         for (stored, served) in WEBHOOK {
-            take(&mut webhook, served).into_iter().for_each(|value| conversion[stored] = value);
+            if let Some(value) = take(&mut webhook, served) {
+                conversion[stored] = value;
+            }
         }
     }
 }
@@ -87,6 +96,8 @@ fn maps_in<'a>(object: &'a mut Value, list: &str) -> impl Iterator<Item = &'a mu
 
 fn rename_in_columns(spec: &mut Value, from: &str, to: &str) {
     for column in maps_in(spec, "versions").flat_map(|version| maps_in(version, "additionalPrinterColumns")) {
-        take(column, from).into_iter().for_each(|path| column[to] = path);
+        if let Some(path) = take(column, from) {
+            column[to] = path;
+        }
     }
 }

@@ -56,6 +56,7 @@ fn decode(plain: &[u8]) -> Result<KubeObject, Undecoded> {
     if let Some(envelope) = plain.strip_prefix(PROTOBUF_MAGIC) {
         return protobuf::read(envelope).ok_or(Undecoded::Damaged("protobuf"));
     }
+
     let mut unknown_fields = 0;
     let json = match plain.strip_prefix(cbor::MAGIC) {
         Some(item) => cbor::read(item, &mut unknown_fields)?,
@@ -64,8 +65,12 @@ fn decode(plain: &[u8]) -> Result<KubeObject, Undecoded> {
         }
         None => return Err(Undecoded::Foreign),
     };
+
     let has_type = json["apiVersion"].is_string() && json["kind"].is_string();
-    has_type.then_some(KubeObject { json, is_kind_known: true, unknown_fields }).ok_or(Undecoded::Foreign)
+    if !has_type {
+        return Err(Undecoded::Foreign);
+    }
+    Ok(KubeObject { json, is_kind_known: true, unknown_fields })
 }
 
 /// Encodes `json`, which is an edited [`KubeObject::json`] of `stored`, as `stored` is encoded. The
@@ -78,21 +83,26 @@ fn decode(plain: &[u8]) -> Result<KubeObject, Undecoded> {
 /// [`RewriteError`], if anything would be lost.
 pub fn rewrite(stored: &[u8], json: &Value) -> Result<Vec<u8>, RewriteError> {
     let plain = plain(stored)?;
-    let (before, mut edited) = (decode(&plain)?, json.clone());
+    let before = decode(&plain)?;
+    let mut edited = json.clone();
     if before.json["apiVersion"] == crd::STORED {
         crd::store(&mut edited);
     }
+
     if ["apiVersion", "kind"].iter().any(|name| before.json[name] != edited[name]) {
         return Err(RewriteError::OtherType);
-    } else if !before.is_kind_known {
+    }
+    if !before.is_kind_known {
         return Err(RewriteError::UnknownFields);
     }
+
     let encoded = match plain.strip_prefix(PROTOBUF_MAGIC) {
         Some(envelope) => protobuf::write(envelope, &edited),
         None if plain.starts_with(cbor::MAGIC) => cbor::write(&edited),
         None => Some(format!("{edited}\n").into_bytes()),
     };
     let encoded = encoded.ok_or(RewriteError::Unfit)?;
+
     match decode(&encoded) {
         Ok(after) if after.unknown_fields < before.unknown_fields => Err(RewriteError::UnknownFields),
         Ok(after) if is_within(&edited, &after.json) => Ok(encoded),

@@ -14,11 +14,18 @@ use crate::protobuf::{Field, ProtobufDecoder, WireField, WireMessage, fields_of,
 
 /// Reads what follows the magic.
 pub(super) fn read(envelope: &[u8]) -> Option<KubeObject> {
-    let (envelope, mut decoder) = (WireMessage::split(envelope)?, ProtobufDecoder::default());
+    let envelope = WireMessage::split(envelope)?;
     let of_type = WireMessage::split(envelope.get(1).bytes)?;
-    let (version, kind) = (of_type.text(1), Some(of_type.text(2)).filter(|kind| !kind.is_empty())?);
+    let version = of_type.text(1);
+    let kind = of_type.text(2);
+    if kind.is_empty() {
+        return None;
+    }
+
+    let mut decoder = ProtobufDecoder::default();
     let (mut json, is_kind_known) = decoder.object(&version, &kind, envelope.get(2).bytes)?;
-    (json["apiVersion"], json["kind"]) = (version.into(), kind.into());
+    json["apiVersion"] = version.into();
+    json["kind"] = kind.into();
     Some(KubeObject { json, is_kind_known, unknown_fields: decoder.unknown_fields })
 }
 
@@ -27,6 +34,7 @@ pub(super) fn read(envelope: &[u8]) -> Option<KubeObject> {
 pub(super) fn write(envelope: &[u8], json: &Value) -> Option<Vec<u8>> {
     let envelope = WireMessage::split(envelope)?;
     let kind = type_of(json["apiVersion"].as_str()?, json["kind"].as_str()?)?;
+
     let object = delimited(2, &message(kind, envelope.get(2).bytes, json)?);
     Some([PROTOBUF_MAGIC, &replaced(&envelope, vec![(2, object)])].concat())
 }
@@ -42,7 +50,9 @@ fn replaced(stored: &WireMessage<'_>, changed: Vec<(u64, Vec<u8>)>) -> Vec<u8> {
 
 fn message(type_name: &str, stored: &[u8], json: &Value) -> Option<Vec<u8>> {
     let stored = WireMessage::split(stored)?;
-    let (before, mut changed) = (ProtobufDecoder::default().message(type_name, &stored)?, Vec::new());
+    let before = ProtobufDecoder::default().message(type_name, &stored)?;
+
+    let mut changed = Vec::new();
     for &Field { number, name, kind, .. } in fields_of(type_name) {
         let encoded = match (json.as_object()?.get(name), kind.strip_prefix("[]"), kind.strip_prefix("map:")) {
             _ if name == "-" => delimited(number, &message(kind, stored.get(number).bytes, json)?),
@@ -63,6 +73,7 @@ fn list(number: u64, kind: &str, stored: &WireMessage<'_>, items: &Value) -> Opt
     for item in stored.all(number).rev() {
         by_content.entry(ProtobufDecoder::default().value(kind, item)?).or_default().push(item);
     }
+
     let encode = |item| field(number, kind, by_content.get_mut(item).and_then(Vec::pop).unwrap_or_default(), item);
     Some(items.as_array()?.iter().map(encode).collect::<Option<Vec<_>>>()?.concat())
 }
@@ -70,10 +81,12 @@ fn list(number: u64, kind: &str, stored: &WireMessage<'_>, items: &Value) -> Opt
 fn map(number: u64, kind: &str, stored: &WireMessage<'_>, entries: &Value) -> Option<Vec<u8>> {
     let entries_before = stored.all(number).filter_map(|entry| WireMessage::split(entry.bytes));
     let by_name: HashMap<_, _> = entries_before.map(|entry| (entry.text(1), entry.get(2))).collect();
+
     let mut out = Vec::new();
     for (name, value) in entries.as_object()? {
         let before = by_name.get(name).copied().unwrap_or_default();
-        out.extend(delimited(number, &[delimited(1, name.as_bytes()), field(2, kind, before, value)?].concat()));
+        let entry = [delimited(1, name.as_bytes()), field(2, kind, before, value)?].concat();
+        out.extend(delimited(number, &entry));
     }
     Some(out)
 }
@@ -83,6 +96,7 @@ fn field(number: u64, kind: &str, stored: WireField<'_>, json: &Value) -> Option
     if !stored.encoded.is_empty() && ProtobufDecoder::default().value(kind, stored).as_ref() == Some(json) {
         return Some(stored.encoded.to_vec());
     }
+
     let text = |number, json: &Value| Some(delimited(number, json.as_str()?.as_bytes()));
     let content = match kind {
         "bool" => return Some(varint(number, json.as_bool()?.into())),
