@@ -78,25 +78,28 @@ pub(crate) async fn setup_of(operator: &Operator, title: &str) -> Result<Option<
         Err(kube::Error::Api(status)) if status.code == 404 => None,
         listed => listed?.items.pop(),
     };
-    Ok(found.map(|plane| {
-        // Kamaji takes the status first, then the spec, and then the UID.
-        let choose = |in_status: &str, in_spec: &str| {
-            let given = [&plane.data["status"]["storage"]["setup"][in_status], &plane.data["spec"][in_spec]];
-            let first = given.into_iter().filter_map(|value| value.as_str()).find(|value| !value.is_empty());
-            first.map(str::to_string).or(plane.uid()).unwrap_or_default()
-        };
-        PlaneSetup {
-            title: title.to_string(),
-            uid: plane.uid().unwrap_or_default(),
-            schema: choose("schema", "dataStoreSchema"),
-            user: choose("user", "dataStoreUsername"),
-            is_deleted: plane.metadata.deletion_timestamp.is_some(),
-            store: plane.data["status"]["storage"]["dataStoreName"].as_str().unwrap_or_default().to_string(),
-            wanted_store: plane.data["spec"]["dataStore"].as_str().unwrap_or_default().to_string(),
-            cleans_up: plane.annotations().get(CLEANUP_ANNOTATION).is_some_and(|value| is_true(value)),
-            secrets: secrets_of(&plane),
-        }
-    }))
+    Ok(found.map(|plane| setup_in(&plane, title)))
+}
+
+fn setup_in(plane: &DynamicObject, title: &str) -> PlaneSetup {
+    PlaneSetup {
+        title: title.to_string(),
+        uid: plane.uid().unwrap_or_default(),
+        schema: chosen_name(plane, "schema", "dataStoreSchema"),
+        user: chosen_name(plane, "user", "dataStoreUsername"),
+        is_deleted: plane.metadata.deletion_timestamp.is_some(),
+        store: plane.data["status"]["storage"]["dataStoreName"].as_str().unwrap_or_default().to_string(),
+        wanted_store: plane.data["spec"]["dataStore"].as_str().unwrap_or_default().to_string(),
+        cleans_up: plane.annotations().get(CLEANUP_ANNOTATION).is_some_and(|value| is_true(value)),
+        secrets: secrets_of(plane),
+    }
+}
+
+/// Kamaji takes the status first, then the spec, and then the UID.
+fn chosen_name(plane: &DynamicObject, in_status: &str, in_spec: &str) -> String {
+    let given = [&plane.data["status"]["storage"]["setup"][in_status], &plane.data["spec"][in_spec]];
+    let first = given.into_iter().filter_map(|value| value.as_str()).find(|value| !value.is_empty());
+    first.map(str::to_string).or(plane.uid()).unwrap_or_default()
 }
 
 /// Returns the DataStores, or `None` if the cluster has no such kind.
@@ -114,7 +117,8 @@ pub(crate) fn users_of(store: &DynamicObject) -> Vec<&str> {
 
 /// Returns the pods of those control planes.
 pub(crate) async fn pods(operator: &Operator, store: &str) -> Result<Vec<Pod>, Problem> {
-    let (store, mut pods) = (of_kind(operator, "DataStore").get(store).await?, Vec::new());
+    let store = of_kind(operator, "DataStore").get(store).await?;
+    let mut pods = Vec::new();
     for plane in users_of(&store) {
         pods.extend(pods_of(operator, plane).await?);
     }
@@ -130,10 +134,12 @@ pub(crate) async fn pods_of(operator: &Operator, title: &str) -> Result<Vec<Pod>
 
 /// Returns whether a pod of the plane still runs on this DataStore.
 pub(crate) async fn has_pods_on(operator: &Operator, title: &str, store: &str) -> Result<bool, Problem> {
-    let has_ended =
-        |pod: &Pod| matches!(pod.status.as_ref().and_then(|of| of.phase.as_deref()), Some("Succeeded" | "Failed"));
     let is_on_store = |pod: &Pod| pod.labels().get(STORE_LABEL).is_some_and(|name| name == store);
     Ok(pods_of(operator, title).await?.iter().any(|pod| is_on_store(pod) && !has_ended(pod)))
+}
+
+pub(crate) fn has_ended(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|of| of.phase.as_deref()), Some("Succeeded" | "Failed"))
 }
 
 /// Returns a plane that is migrating into this DataStore. Kamaji does not list it as a user yet,
@@ -161,15 +167,18 @@ pub(crate) async fn overriding(operator: &Operator, store: &str) -> Result<Optio
         let planes = all_planes(operator).await?;
         let mut all = Vec::new();
         for plane in planes {
-            let (spec, title) =
-                (&plane.data["spec"], format!("{}/{}", plane.namespace().unwrap_or_default(), plane.name_any()));
+            let spec = &plane.data["spec"];
+            let title = format!("{}/{}", plane.namespace().unwrap_or_default(), plane.name_any());
             for other in spec["dataStoreOverrides"].as_array().into_iter().flatten() {
                 let stores = [spec, other].map(|of| of["dataStore"].as_str().unwrap_or_default().to_string());
-                all.extend((stores[0] != stores[1]).then(|| StoreOverride { plane: title.clone(), stores }));
+                if stores[0] != stores[1] {
+                    all.push(StoreOverride { plane: title.clone(), stores });
+                }
             }
         }
         *known = Some((Instant::now(), all));
     }
+
     let mut all = known.iter().flat_map(|(_, all)| all);
     Ok(all.find(|of| of.stores.iter().any(|name| name == store)).map(|of| of.plane.clone()))
 }

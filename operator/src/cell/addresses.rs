@@ -17,26 +17,34 @@ pub(super) async fn needed_hosts(
     present: &Certified,
     next: &Certified,
 ) -> Option<(Vec<String>, Problem)> {
-    let read = |of: &Certified| Certificate::read(certificates_of(&of.pem).ok()?.first()?).ok();
-    let (present, next) = (&read(present)?, &read(next)?);
+    let present = &first_certificate(present)?;
+    let next = &first_certificate(next)?;
     let dropped = Vec::from_iter(present.hosts().into_iter().filter(|host| !next.hosts().contains(host)));
     if dropped.is_empty() {
         return None;
     }
-    Some((dropped, objection(cell, AccessChange::DropHosts { present, next }).await?))
+
+    let problem = objection(cell, AccessChange::DropHosts { present, next }).await?;
+    Some((dropped, problem))
+}
+
+fn first_certificate(certified: &Certified) -> Option<Certificate> {
+    Certificate::read(certificates_of(&certified.pem).ok()?.first()?).ok()
 }
 
 /// Returns why the clients' Service has to stay open to the outside of the cluster.
 pub(super) async fn needed_service(cell: ManagedScope<'_>) -> Result<Option<Problem>, Problem> {
-    // Each type has the addresses of those before it.
-    let reach =
-        |type_: Option<String>| ["NodePort", "LoadBalancer"].iter().position(|of| Some(*of) == type_.as_deref());
     let present = cell.operator.own_api::<Service>().get_opt(&cell.names.of("client")).await?;
     let wanted = cell.spec.client_service.as_ref().and_then(|wanted| wanted.type_.clone());
     if reach(wanted) >= reach(present.and_then(|service| service.spec?.type_)) {
         return Ok(None);
     }
     Ok(objection(cell, AccessChange::CloseService).await)
+}
+
+/// Orders the types of a Service. Each type has the addresses of those before it.
+fn reach(type_: Option<String>) -> Option<usize> {
+    ["NodePort", "LoadBalancer"].iter().position(|of| Some(*of) == type_.as_deref())
 }
 
 async fn objection(cell: ManagedScope<'_>, change: AccessChange<'_>) -> Option<Problem> {

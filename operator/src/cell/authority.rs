@@ -25,21 +25,35 @@ pub(super) fn next_issuer(
     is_stage_done: bool,
     now_seconds: i64,
 ) -> Result<(Certified, Option<CaStage>), SignError> {
-    let (new, old) = (by_holder(&wanted.pem)?, by_holder(&present.pem)?);
-    let lacking = |of: &[(Vec<u8>, String)], all: &[(Vec<u8>, String)]| -> String {
-        of.iter().filter(|(holder, _)| all.iter().all(|(other, _)| other != holder)).map(|(_, pem)| &**pem).collect()
-    };
-    let (added, dropped) = (lacking(&new, &old), lacking(&old, &new));
-    let with = |signer: &Certified, more: &str, stage| {
-        Ok((Certified::new(&format!("{}{more}", signer.pem), PrivateKey::from_pem(&signer.key.pem()?)?)?, stage))
-    };
+    let new = by_holder(&wanted.pem)?;
+    let old = by_holder(&present.pem)?;
+    let added = lacking(&new, &old);
+    let dropped = lacking(&old, &new);
+
     let is_same_signer = new.first().map(|(holder, _)| holder) == old.first().map(|(holder, _)| holder);
-    match is_same_signer {
-        true if is_stage_done && added.is_empty() => with(wanted, "", None),
-        false if present.end_seconds() <= now_seconds => with(wanted, "", None),
-        false if !is_stage_done || !added.is_empty() => with(present, &added, Some(CaStage::Trusting)),
-        true | false => with(wanted, &dropped, (!dropped.is_empty()).then_some(CaStage::Renewing)),
+    let are_clients_ready = is_stage_done && added.is_empty();
+    if is_same_signer {
+        if are_clients_ready {
+            return Ok((with_cas(wanted, "")?, None));
+        }
+    } else if present.end_seconds() <= now_seconds {
+        return Ok((with_cas(wanted, "")?, None));
+    } else if !are_clients_ready {
+        return Ok((with_cas(present, &added)?, Some(CaStage::Trusting)));
     }
+
+    let stage = if dropped.is_empty() { None } else { Some(CaStage::Renewing) };
+    Ok((with_cas(wanted, &dropped)?, stage))
+}
+
+/// Returns the PEM of those `cas` whose holders are not among the `others`.
+fn lacking(cas: &[(Vec<u8>, String)], others: &[(Vec<u8>, String)]) -> String {
+    cas.iter().filter(|(holder, _)| others.iter().all(|(other, _)| other != holder)).map(|(_, pem)| &**pem).collect()
+}
+
+fn with_cas(signer: &Certified, more_pem: &str) -> Result<Certified, SignError> {
+    let key = PrivateKey::from_pem(&signer.key.pem()?)?;
+    Certified::new(&format!("{}{more_pem}", signer.pem), key)
 }
 
 #[cfg(test)]

@@ -36,7 +36,8 @@ pub(super) async fn issuer(
     status: &mut CellObjectStatus,
     is_founded: bool,
 ) -> Result<Certified, Problem> {
-    let (secrets, name) = (cell.operator.own_api::<Secret>(), cell.names.of("issuer"));
+    let secrets = cell.operator.own_api::<Secret>();
+    let name = cell.names.of("issuer");
     let found = get_own(&secrets, &name, cell.object).await?;
     let present = found.as_ref().map(certified_in).transpose()?;
     let wanted = wanted(cell, present.as_ref(), is_founded).await?;
@@ -44,15 +45,19 @@ pub(super) async fn issuer(
 
     let (mut next, mut stage) = next_issuer(&wanted, present, false, now_seconds())?;
     let mut awaited = "the members are getting the CAs".to_string();
-    if let Some(waiting) = stage.filter(|_| next.pem == present.pem) {
+    if let Some(waiting) = stage
+        && next.pem == present.pem
+    {
         let is_late = waiting == CaStage::Trusting && present.end_seconds() < now_seconds() + LAST_SECONDS;
         match clients::awaited(cell, status, (&present.pem, &wanted.pem), waiting, is_late).await {
             Ok(None) => (next, stage) = next_issuer(&wanted, present, true, now_seconds())?,
             Ok(Some(what)) | Err(Problem { message: what, .. }) => awaited = what,
         }
     }
-    apply(&secrets, found, tls_secret(&name, &[("tls.crt", &next.pem), ("tls.key", &next.key.pem()?)]), cell.object)
-        .await?;
+
+    let secret = tls_secret(&name, &[("tls.crt", &next.pem), ("tls.key", &next.key.pem()?)]);
+    apply(&secrets, found, secret, cell.object).await?;
+
     let reason = stage.map_or("Replaced".to_string(), |stage| format!("{stage:?}"));
     if next.pem != present.pem {
         cell.operator.event(cell.object, EventType::Normal, &reason, "the members get other CAs").await;
@@ -66,15 +71,18 @@ pub(super) async fn issuer(
 
 /// Returns the CA that is to sign in the end, which may be one that a person has put there.
 async fn wanted(cell: ManagedScope<'_>, present: Option<&Certified>, is_founded: bool) -> Result<Certified, Problem> {
-    let (secrets, name) = (cell.operator.own_api::<Secret>(), cell.names.of("ca"));
+    let secrets = cell.operator.own_api::<Secret>();
+    let name = cell.names.of("ca");
     let found = secrets.get_opt(&name).await?;
     if let Some(found) = &found {
         let ca = certified_in(found)?;
-        let is_present = present.is_some_and(|present| present.pem == ca.pem);
         if present.is_some_and(|present| !present.pem.contains(&ca.pem)) {
             check_signs(&ca).map_err(|why| Problem::new(Reason::InvalidSecret, format!("Secret {name}: {why}")))?;
         }
-        if !is_present || !ca.is_like_new_ca(&cell.names.set) || now_seconds() < ca.renewal_seconds(i64::MAX) {
+
+        let is_present = present.is_some_and(|present| present.pem == ca.pem);
+        let is_due = is_present && ca.is_like_new_ca(&cell.names.set) && now_seconds() >= ca.renewal_seconds(i64::MAX);
+        if !is_due {
             return Ok(ca);
         }
     } else if is_founded {
@@ -82,6 +90,7 @@ async fn wanted(cell: ManagedScope<'_>, present: Option<&Certified>, is_founded:
             format!("the cell's CA is gone, and a new one would shut all clients out: restore the Secret {name}");
         return Err(Problem::new(Reason::SecretNotFound, message));
     }
+
     let ca = Certified::new_ca(&[("CN", &cell.names.set)], PrivateKey::generate()?, now_seconds())?;
     let secret = tls_secret(&name, &[("tls.crt", &ca.pem), ("tls.key", &ca.key.pem()?)]);
     match &found {
@@ -97,6 +106,7 @@ fn check_signs(ca: &Certified) -> Result<(), String> {
     if !(ca.begin_seconds() - SKEW_SECONDS..ca.end_seconds()).contains(&now_seconds()) {
         return Err("the CA in it has expired, or is not valid yet".to_string());
     }
+
     let first = Roots::new(certificates_of(&ca.pem).into_iter().flatten().take(1));
     first.map_err(|error| error.to_string())?.check_all_may_sign()
 }
@@ -108,7 +118,9 @@ pub(super) async fn renew(
     ca: &Certified,
     address: &[String],
 ) -> Result<(Certified, Option<Problem>), Problem> {
-    let (secrets, names) = (cell.operator.own_api::<Secret>(), cell.names);
+    let secrets = cell.operator.own_api::<Secret>();
+    let names = cell.names;
+
     // `localhost` and its address are for `kubectl port-forward`.
     let mut hosts = vec![format!("*.{}", names.service_host("members")), "localhost".to_string()];
     hosts.extend(["admin", "client"].map(|service| names.service_host(service)));
@@ -116,10 +128,12 @@ pub(super) async fn renew(
     let further = of_address.map(|(host, _)| host.trim_matches(['[', ']']).to_string());
     let further = further.chain(["127.0.0.1".to_string()]);
     hosts.extend(further.chain(cell.spec.server_names.iter().flatten().cloned()).collect::<BTreeSet<_>>());
-    let (wanted, mut objection) = (Bearer::Server { name: "member", hosts: &hosts }, None);
+
+    let wanted = Bearer::Server { name: "member", hosts: &hosts };
+    let mut objection = None;
     let present = get_own(&secrets, &names.of("server"), cell.object).await?;
-    if let Some(present) =
-        present.and_then(|secret| certified_in(&secret).ok()).filter(|of| !of.is_for(wanted, &ca.pem))
+    if let Some(present) = present.and_then(|secret| certified_in(&secret).ok())
+        && !present.is_for(wanted, &ca.pem)
     {
         let next = ca.sign(wanted, now_seconds() - SKEW_SECONDS, LIFE_SECONDS)?;
         if let Some((needed, why)) = addresses::needed_hosts(cell, &present, &next).await {
@@ -127,6 +141,7 @@ pub(super) async fn renew(
             objection = Some(why);
         }
     }
+
     let bearers = [
         Bearer::Server { name: "member", hosts: &hosts },
         Bearer::Peer { name: "member", hosts: &hosts[..1] },
@@ -150,11 +165,19 @@ pub(super) async fn renew(
 /// Deletes all Secrets that can be made again from the CA.
 pub(super) async fn delete(cell: ManagedScope<'_>) -> Result<(), Problem> {
     let secrets = cell.operator.own_api::<Secret>();
-    let pem_of = |secret: Option<Secret>| Some(certified_in(&secret?).ok()?.pem);
-    let (wanted, present) =
-        (secrets.get_opt(&cell.names.of("ca")).await?, secrets.get_opt(&cell.names.of("issuer")).await?);
-    for suffix in SECRETS.into_iter().chain((pem_of(wanted) == pem_of(present)).then_some("issuer")) {
+    let wanted = secrets.get_opt(&cell.names.of("ca")).await?;
+    let present = secrets.get_opt(&cell.names.of("issuer")).await?;
+    let is_issuer_the_ca = pem_of(wanted) == pem_of(present);
+
+    for suffix in SECRETS {
         delete_own(&secrets, &cell.names.of(suffix), cell.object).await?;
     }
+    if is_issuer_the_ca {
+        delete_own(&secrets, &cell.names.of("issuer"), cell.object).await?;
+    }
     Ok(())
+}
+
+fn pem_of(secret: Option<Secret>) -> Option<String> {
+    Some(certified_in(&secret?).ok()?.pem)
 }

@@ -21,6 +21,7 @@ pub(super) async fn client_problems(
             format!("member {} has nearly all the connections that it can take: run tenurectl check", member.name);
         Problem::new(Reason::ConnectionsUsedUp, message)
     });
+
     let of_tenant = |tenant: &api::Tenant| {
         let own = of_clients(&census, &tenant.name).or_else(|| of_lost_clients(&census, tenant));
         Some((tenant.name.clone(), own.or_else(|| crowded.clone())?))
@@ -29,18 +30,24 @@ pub(super) async fn client_problems(
 }
 
 fn of_lost_clients(census: &Census, tenant: &api::Tenant) -> Option<Problem> {
+    if !census.has_lost_clients(tenant) {
+        return None;
+    }
+
     let message = format!(
         "the tenant has had clients, and none is connected: see that they run and reach the cell, and restart them \
          with the present Secret. If the tenant needs none, add {IDLE_LABEL}: \"true\" to spec.labels"
     );
-    census.has_lost_clients(tenant).then(|| Problem::new(Reason::ClientsLost, message))
+    Some(Problem::new(Reason::ClientsLost, message))
 }
 
 fn of_clients(census: &Census, tenant: &str) -> Option<Problem> {
     let at_risk = || census.clients_of(tenant).iter().filter(|client| client.is_at_risk());
-    let is_refused = at_risk().map(|client| client.seen.risk()).max()? == Risk::Refused;
+    let worst = at_risk().map(|client| client.seen.risk()).max()?;
+    let reason = if worst == Risk::Refused { Reason::ClientsRefused } else { Reason::CertificateEnds };
+
     let clients = Vec::from_iter(at_risk().map(|client| format!("{client} {}", client.risk())));
     let message =
         format!("{}. If a client has an old certificate, restart it with the present Secret", some_of(&clients));
-    Some(Problem::new(if is_refused { Reason::ClientsRefused } else { Reason::CertificateEnds }, message))
+    Some(Problem::new(reason, message))
 }

@@ -55,6 +55,7 @@ pub(super) async fn publish(
     if status.clients.as_ref() == Some(&wanted) {
         return true;
     }
+
     let Ok(members) = Members::of_client(link).await else { return false };
     for member in members.reached() {
         if only_certificates(&member.status.ca_pem).ok().as_ref() != Some(&wanted.ca_bundle) {
@@ -67,14 +68,18 @@ pub(super) async fn publish(
             return false;
         }
     }
+
     status.clients = Some(wanted);
     true
 }
 
 async fn shows(link: &CellLink, endpoints: &[String], server: &Certified) -> Option<bool> {
     let dialer = Dialer::new(endpoints.first()?.strip_prefix("https://")?)?;
-    let stream = timeout(ONCE.answer_timeout, dialer.tls(Arc::new(link.tls()?.clone()))).await.ok()?.ok()?;
-    Some(stream.get_ref().1.peer_certificates()?.first() == certificates_of(&server.pem).ok()?.first())
+    let config = Arc::new(link.tls()?.clone());
+    let stream = timeout(ONCE.answer_timeout, dialer.tls(config)).await.ok()?.ok()?;
+
+    let shown = stream.get_ref().1.peer_certificates()?.first();
+    Some(shown == certificates_of(&server.pem).ok()?.first())
 }
 
 /// Returns what a stage still waits for. `bundle` has the CAs of that stage, and `wanted` those
@@ -86,7 +91,8 @@ pub(super) async fn awaited(
     stage: CaStage,
     is_late: bool,
 ) -> Result<Option<String>, Problem> {
-    let (name, hash) = (cell.object.name_any(), short_hash(bundle));
+    let name = cell.object.name_any();
+    let hash = short_hash(bundle);
     let published =
         status.clients.as_ref().filter(|of| of.ca_bundle == bundle).and_then(|of| of.ca_bundle_time.as_ref());
     let are_up = status.members.iter().all(|member| member.up);
@@ -98,19 +104,25 @@ pub(super) async fn awaited(
     // A spec that cannot be decoded must not stop this.
     let kind = ApiResource::erase::<TenantObject>(&());
     let tenants = Api::<Object<Value, TenantObjectStatus>>::all_with(cell.operator.client.clone(), &kind);
-    let (mut newest, mut lagging, mut pods) = (published.0.as_second(), Vec::new(), (String::new(), Vec::new()));
+    let mut newest = published.0.as_second();
+    let mut lagging = Vec::new();
+    let mut pods_namespace = String::new();
+    let mut pods = Vec::new();
     for tenant in tenants.list(&ListParams::default()).await? {
-        let (namespace, own) = (tenant.namespace().unwrap_or_default(), tenant.status.clone().unwrap_or_default());
-        if own.cell.as_ref() != Some(&name) && !own.former_cells.iter().flatten().any(|former| *former == name) {
+        let namespace = tenant.namespace().unwrap_or_default();
+        let own = tenant.status.clone().unwrap_or_default();
+        let is_here = own.cell.as_ref() == Some(&name);
+        let was_here = own.former_cells.iter().flatten().any(|former| *former == name);
+        if !is_here && !was_here {
             continue;
         }
         unknown.remove(&own.name_in_cell.clone().unwrap_or_default());
         let title = format!("Tenant {namespace}/{}", tenant.name_any());
+
         // Former cells are clients of the tenant's own.
-        let is_forwarded = own.cell.as_ref() != Some(&name) || own.is_forwarded(bundle, "");
-        let Some(trusted) =
-            own.trusted.iter().flatten().find(|of| of.cell == name && of.ca_hash == hash && is_forwarded)
-        else {
+        let is_forwarded = !is_here || own.is_forwarded(bundle, "");
+        let trusted = own.trusted.iter().flatten().find(|of| of.cell == name && of.ca_hash == hash);
+        let (Some(trusted), true) = (trusted, is_forwarded) else {
             // One with a problem may never get them, so a person has to decide.
             if !is_confirmed && own.conditions.iter().all(|of| [READY, CLIENTS_AT_RISK].contains(&&*of.type_)) {
                 return Ok(Some(format!("{title} is getting the CAs")));
@@ -118,34 +130,37 @@ pub(super) async fn awaited(
             lagging.push(format!("{title} lacks them, as its conditions tell"));
             continue;
         };
+
         let since = trusted.time.0.as_second();
         newest = newest.max(since);
         if is_confirmed || lagging.len() >= NAMED_MAX {
             continue;
         }
+
         // Kubernetes lists by namespace, so the pods of each are read once.
-        if pods.0 != namespace {
-            pods = (namespace, cell.operator.api_beside::<Pod>(&tenant).list(&ListParams::default()).await?.items);
+        if pods_namespace != namespace {
+            pods = cell.operator.api_beside::<Pod>(&tenant).list(&ListParams::default()).await?.items;
+            pods_namespace = namespace;
         }
         let secrets = || own.secret_name.iter().chain(own.further_secret_names.iter().flatten());
         let is_client = |pod: &&Pod| secrets().any(|secret| mounts(pod, Some(secret)));
-        let mut clients: Vec<Pod> = pods.1.iter().filter(is_client).cloned().collect();
+        let mut clients: Vec<Pod> = pods.iter().filter(is_client).cloned().collect();
         if let Some(store) = &own.data_store_name {
             clients.extend(planes::pods(cell.operator, store).await?);
         }
-        clients.retain(|pod| {
-            !pod.status.iter().flat_map(|of| &of.phase).any(|phase| phase == "Succeeded" || phase == "Failed")
-        });
+        clients.retain(|pod| !planes::has_ended(pod));
+
         let is_older = |pod: &&Pod| pod.creation_timestamp().is_none_or(|made| made.0.as_second() < since);
         // vCluster's syncer reads its certificate only when it starts, too.
         let mut further = tenant.spec["credentials"]["secrets"].as_array().into_iter().flatten();
         let needs_restart = stage == CaStage::Trusting || further.any(|secret| secret["form"] == "vCluster");
         if clients.is_empty() {
             lagging.push(format!("no pod mounts the Secret of {title}"));
-        } else if let Some(pod) = clients.iter().find(is_older).filter(|_| needs_restart) {
+        } else if needs_restart && let Some(pod) = clients.iter().find(is_older) {
             lagging.push(format!("pod {}/{} has to restart", pod.namespace().unwrap_or_default(), pod.name_any()));
         }
     }
+
     lagging.extend(unknown.into_iter().map(|tenant| format!("{tenant} has no Tenant")));
     if !is_confirmed && !lagging.is_empty() {
         let done = if stage == CaStage::Trusting { "have restarted with" } else { "have" };
@@ -156,12 +171,14 @@ pub(super) async fn awaited(
             lagging.join(", ")
         )));
     }
+
     let resync_seconds = cell.operator.resync.as_secs().cast_signed();
     let mounted_seconds = newest + MOUNT_RESYNCS * resync_seconds;
     let watched_seconds = if stage == CaStage::Renewing { resync_seconds } else { 0 };
     if now_seconds() < mounted_seconds + watched_seconds {
         return Ok(Some("pods are getting the changed Secrets".to_string()));
     }
+
     let change = match stage {
         CaStage::Trusting if is_late => return Ok(None),
         CaStage::Trusting => AccessChange::SignWithNextCa {
@@ -174,7 +191,8 @@ pub(super) async fn awaited(
             AccessChange::DropCa { present_pem: bundle, next_pem: wanted, renewed_at_ms }
         }
     };
-    lockout::ask_cell(cell.operator, cell.object, change, &hash).await.map(|()| None)
+    lockout::ask_cell(cell.operator, cell.object, change, &hash).await?;
+    Ok(None)
 }
 
 fn mounts(pod: &Pod, secret: Option<&String>) -> bool {

@@ -47,24 +47,29 @@ pub(super) async fn complete(
     link: &mut CellLink,
 ) -> Result<(), Problem> {
     let begun = survey.claims.values().find_map(|claim| claim.annotations().get(TASK_ANNOTATION));
-    let (is_empty, bootstrap) = (hosted(&link.status) == 0, cell.spec.bootstrap.as_ref());
+    let is_empty = hosted(&link.status) == 0;
+    // Retained volumes have come back under new claims.
+    if !is_empty && begun.is_none() {
+        return Ok(());
+    }
+
+    let bootstrap = cell.spec.bootstrap.as_ref();
     match bootstrap.filter(|from| from.source == BootstrapSource::Backup) {
-        // Retained volumes have come back under new claims.
-        _ if !is_empty && begun.is_none() => Ok(()),
         Some(from) => {
             let folder = from.folder.as_ref().or(status.backup_folder.as_ref());
             let moment = short_hash(json!([folder, from.time]).to_string());
             if begun != Some(&moment) {
-                begin(cell, survey, link, folder.is_none() && from.backup.is_none(), &moment).await?;
+                let is_guessed = folder.is_none() && from.backup.is_none();
+                begin(cell, survey, link, is_guessed, &moment).await?;
             }
-            let pod = manifests::restore_pod(cell, from, folder, rank::priority_class(cell).await?.as_deref());
+
+            let priority_class = rank::priority_class(cell).await?;
+            let pod = manifests::restore_pod(cell, from, folder, priority_class.as_deref());
             match restore(cell, pod, survey, link).await {
                 Err(failed) if failed.reason == Reason::RestoreFailed && is_empty && from.backup.is_none() => {
                     let (folders, _) = other_folders(cell, link).await.unwrap_or_default();
-                    Err(Problem::new(
-                        Reason::RestoreFailed,
-                        format!("{}; the store has [{}]", failed.message, folders.join(", ")),
-                    ))
+                    let message = format!("{}; the store has [{}]", failed.message, folders.join(", "));
+                    Err(Problem::new(Reason::RestoreFailed, message))
                 }
                 outcome => outcome,
             }
@@ -94,15 +99,19 @@ async fn other_folders(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(V
         }
         Ok(backup) => backup.into_inner().other_folders,
     };
+
     if !folders.is_empty() {
         let evidence = Witnesses::of_cells([link.patient()]).ask::<TransferError>(None).await?;
         let own = evidence.cells.first().and_then(|own| own.folder.as_deref());
         folders.retain(|folder| evidence.successor(folder, own).is_none());
     }
+
     let all = folders.len();
     for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
         let id = other.status.and_then(|status| status.cluster_id);
-        if let Some(id) = id.filter(|_| other.metadata.name != cell.object.metadata.name) {
+        if let Some(id) = id
+            && other.metadata.name != cell.object.metadata.name
+        {
             folders.retain(|folder| !folder.starts_with(&id));
         }
     }
@@ -116,6 +125,7 @@ async fn check_first(cell: ManagedScope<'_>, link: &mut CellLink) -> Result<(), 
     if folders.is_empty() {
         return Ok(());
     }
+
     let message = format!(
         "the cell is empty, and its backup may be an earlier one: set spec.managed.bootstrap.source to Backup, or to \
          Empty if none of these folders is this cell's: {}",
@@ -136,22 +146,26 @@ async fn begin(
         let message = "tenants of another folder or time are back already: delete the members' claims and pods first";
         return Err(Problem::new(Reason::RestoreFailed, message));
     }
+
     if is_guessed && let (folders, true) = other_folders(cell, link).await? {
         let message = format!("other Cells use the store too: set bootstrap.folder to one of: {}", folders.join(", "));
         return Err(Problem::new(Reason::RestoreFailed, message));
     }
+
     for claim in survey.claims.values() {
-        merge(&cell.operator.own_api(), claim, json!({ "metadata": { "annotations": { TASK_ANNOTATION: moment } } }))
-            .await?;
+        let patch = json!({ "metadata": { "annotations": { TASK_ANNOTATION: moment } } });
+        merge(&cell.operator.own_api(), claim, patch).await?;
     }
     Ok(())
 }
 
 async fn restore(cell: ManagedScope<'_>, mut wanted: Value, survey: &Survey, link: &CellLink) -> Result<(), Problem> {
-    let (pods, name) = (cell.operator.own_api::<Pod>(), cell.names.of("restore"));
+    let pods = cell.operator.own_api::<Pod>();
+    let name = cell.names.of("restore");
     let volumes: Vec<_> = survey.claims.values().map(|claim| claim.uid()).collect();
     let task = short_hash(json!([wanted, volumes]).to_string());
     let back = format!("{} tenants are back", hosted(&link.status));
+
     match get_own(&pods, &name, cell.object).await? {
         None => {
             write_known_cells(cell, &name).await?;
@@ -167,10 +181,8 @@ async fn restore(cell: ManagedScope<'_>, mut wanted: Value, survey: &Survey, lin
             } else if let Some(words) = last_words(&pod) {
                 write_known_cells(cell, &name).await?;
                 let last = words.lines().next_back().unwrap_or_default();
-                return Err(Problem::new(
-                    Reason::RestoreFailed,
-                    format!("{back}, and the pod {name} will try again: {last}"),
-                ));
+                let message = format!("{back}, and the pod {name} will try again: {last}");
+                return Err(Problem::new(Reason::RestoreFailed, message));
             }
         }
     }
@@ -182,10 +194,13 @@ async fn restore(cell: ManagedScope<'_>, mut wanted: Value, survey: &Survey, lin
 /// alone, and can read no value in the others.
 async fn write_known_cells(cell: ManagedScope<'_>, name: &str) -> Result<(), Problem> {
     let secrets = cell.operator.own_api::<Secret>();
-    let (found, mut known, mut files) = (get_own(&secrets, name, cell.object).await?, Vec::new(), Vec::new());
+    let found = get_own(&secrets, name, cell.object).await?;
+
+    let mut known = Vec::new();
+    let mut files = Vec::new();
     for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
-        let ((endpoints, admin), name) = (address_of(&secrets, &other).await?, other.name_any());
-        let [cacert, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| format!("{name}.{file}"));
+        let (endpoints, admin) = address_of(&secrets, &other).await?;
+        let name = other.name_any();
         let earlier = found.as_ref().and_then(|found| reader_in(found, &name));
         let is_good = |earlier: &Certified| now_seconds() < earlier.renewal_seconds(READER_SECONDS);
         let certified = match earlier.filter(is_good) {
@@ -197,12 +212,15 @@ async fn write_known_cells(cell: ManagedScope<'_>, name: &str) -> Result<(), Pro
                 reader => reader?,
             },
         };
+
+        let [cacert, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| format!("{name}.{file}"));
         let [cacert_path, cert_path, key_path] = [&cacert, &cert, &key].map(|file| format!("{CELLS_PATH}/{file}"));
         known.push(
             json!({ "name": name, "endpoints": endpoints, "cacert": cacert_path, "cert": cert_path, "key": key_path }),
         );
         files.extend([(cacert, pem_in(&admin, "ca.crt")?), (key, certified.key.pem()?), (cert, certified.pem)]);
     }
+
     files.push(("cells.json".to_string(), json!({ "cells": known }).to_string()));
     let wanted = secret_of(name, OPAQUE, files.iter().map(|(file, text)| (file.as_str(), text.as_str())));
     apply(&secrets, found, wanted, cell.object).await.map(drop)
@@ -210,7 +228,8 @@ async fn write_known_cells(cell: ManagedScope<'_>, name: &str) -> Result<(), Pro
 
 /// Has a cell sign the certificate of a read-only administrator.
 async fn reader_of(secrets: &Api<Secret>, cell: &CellObject) -> Result<Certified, Problem> {
-    let (mut link, key) = (CellLink::open(secrets, cell).await?, PrivateKey::generate()?);
+    let mut link = CellLink::open(secrets, cell).await?;
+    let key = PrivateKey::generate()?;
     let request = api::IssueCredentialsRequest {
         csr_der: key.signing_request()?,
         user: "restore".to_string(),
@@ -218,6 +237,7 @@ async fn reader_of(secrets: &Api<Secret>, cell: &CellObject) -> Result<Certified
         admin: true,
         ..Default::default()
     };
+
     let issued = link.client.issue_read_only_credentials(request).await.map_err(|refusal| {
         let Problem { reason, message } = refusal.into();
         Problem::new(reason, format!("get read-only credentials of Cell {} for the restore: {message}", link.name))
@@ -228,7 +248,9 @@ async fn reader_of(secrets: &Api<Secret>, cell: &CellObject) -> Result<Certified
 /// Revokes the certificate that a cell has signed for the restore with this Secret.
 async fn revoke_reader(secrets: &Api<Secret>, cell: &CellObject, of_restore: &Secret) -> Result<(), Problem> {
     let Some(reader) = reader_in(of_restore, &cell.name_any()) else { return Ok(()) };
-    let (mut link, tenant) = (CellLink::open(secrets, cell).await?, "default".to_string());
+
+    let mut link = CellLink::open(secrets, cell).await?;
+    let tenant = "default".to_string();
     let issued = link.client.list_credentials(api::ListCredentialsRequest { tenant: tenant.clone() }).await?;
     if let Some(listed) = issued.into_inner().certificates.into_iter().find(|of| reader.has_serial(&of.serial)) {
         let request = api::RevokeCredentialsRequest { tenant, serial: listed.serial, ..Default::default() };
@@ -241,15 +263,17 @@ async fn revoke_reader(secrets: &Api<Secret>, cell: &CellObject, of_restore: &Se
 fn reader_in(secret: &Secret, cell: &str) -> Option<Certified> {
     let key = PrivateKey::from_pem(&pem_in(secret, &format!("{cell}.tls.key")).ok()?).ok()?;
     let certified = Certified::new(&pem_in(secret, &format!("{cell}.tls.crt")).ok()?, key).ok()?;
-    (!certified.has_uri(ADMIN_URI)).then_some(certified)
+    if certified.has_uri(ADMIN_URI) { None } else { Some(certified) }
 }
 
 /// Deletes the restore's pod and Secret, and ends its access to other cells.
 pub(super) async fn clean_up(cell: ManagedScope<'_>) -> Result<(), Problem> {
     delete_own(&cell.operator.own_api::<Pod>(), &cell.names.of("restore"), cell.object).await?;
+
     let secrets = cell.operator.own_api::<Secret>();
     let found = secrets.get_opt(&cell.names.of("restore")).await?;
     let Some(secret) = found.filter(|secret| is_owned(secret, cell.object)) else { return Ok(()) };
+
     for other in cell.operator.cluster_api::<CellObject>().list(&ListParams::default()).await? {
         // A cell that is down must not hold this one up. The certificate ends within a day.
         if let Err(Problem { message, .. }) = revoke_reader(&secrets, &other, &secret).await {

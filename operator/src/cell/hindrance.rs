@@ -34,23 +34,29 @@ pub(super) async fn explain(
     let mut warnings = warnings.map(|list| list.items).unwrap_or_default();
     warnings.sort_by_key(|event| event.last_timestamp.clone());
 
-    let (mut reason, mut all) = (passing, Vec::new());
+    let mut reason = passing;
+    let mut all = Vec::new();
     for at in ordinals {
         let found = match survey.pods.get(at) {
             Some(pod) => of_pod(pod, &warnings),
             None => of_missing_pod(cell, &warnings),
         };
         let Some(Hindrance { mut what, since_seconds }) = found else { continue };
-        let unbound = survey.claims.get(at).filter(|_| survey.volume_name(*at).is_none());
-        if let Some(warning) = unbound.and_then(|claim| last_warning(claim, &warnings)) {
+
+        if let Some(claim) = survey.claims.get(at)
+            && survey.volume_name(*at).is_none()
+            && let Some(warning) = last_warning(claim, &warnings)
+        {
             what += &format!(", and its claim has {warning}");
         }
+
         if since_seconds.is_some_and(|since| now_seconds() - since >= STUCK_SECONDS) {
             reason = Reason::MemberStuck;
         }
         all.push(format!("{} {what}", cell.names.of(at)));
     }
-    (!all.is_empty()).then(|| Problem::new(reason, all.join("; ")))
+
+    if all.is_empty() { None } else { Some(Problem::new(reason, all.join("; "))) }
 }
 
 fn of_pod(pod: &Pod, warnings: &[Event]) -> Option<Hindrance> {
@@ -75,11 +81,12 @@ fn of_pod(pod: &Pod, warnings: &[Event]) -> Option<Hindrance> {
     } else if since.is_some() && member.is_some_and(|member| member.ready) {
         // Kubernetes has overruled the last report of the kubelet.
         format!("is on the node {node}, which is NotReady")
+    } else if since.is_some() {
+        return Some(Hindrance { what: format!("runs, and is {}", warning?), since_seconds: None });
     } else {
-        return since
-            .and(warning)
-            .map(|warning| Hindrance { what: format!("runs, and is {warning}"), since_seconds: None });
+        return None;
     };
+
     Some(Hindrance { what, since_seconds: since.or(pod.creation_timestamp()).map(|time| time.0.as_second()) })
 }
 
@@ -93,6 +100,7 @@ fn of_missing_pod(cell: ManagedScope<'_>, warnings: &[Event]) -> Option<Hindranc
             && event.reason.as_deref() == Some("FailedCreate")
             && event.last_timestamp >= began
     })?;
+
     Some(Hindrance {
         what: format!("has no pod: {}", words(refusal.reason.as_deref(), refusal.message.as_deref())),
         since_seconds: began.max(refusal.first_timestamp.clone()).map(|time| time.0.as_second()),

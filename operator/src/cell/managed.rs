@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_x509::sign::Certified;
@@ -32,11 +33,14 @@ pub(super) async fn advance(
     report::report_damage(cell, survey, status).await;
     let is_founded = !survey.used().is_empty() && !survey.are_copies();
     capacity::set_default(cell.spec, status, !survey.claims.is_empty());
+
     if !is_founded {
         set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "the cell has no data to serve");
     }
+
     let outcome = advance_surveyed(cell, survey, status).await;
-    if is_founded && outcome.as_ref().err().is_none_or(|problem| problem.reason != Reason::Outdated) {
+    let is_outdated = outcome.as_ref().is_err_and(|problem| problem.reason == Reason::Outdated);
+    if is_founded && !is_outdated {
         if is_false(&status.conditions, FOUNDED) {
             founding::clean_up(cell).await?;
         }
@@ -50,7 +54,8 @@ async fn advance_surveyed(
     survey: &Survey,
     status: &mut CellObjectStatus,
 ) -> Result<(CellLink, Option<Problem>), Problem> {
-    let (is_marked, address) = (!survey.used().is_empty(), status.address.clone());
+    let is_marked = !survey.used().is_empty();
+    let address = status.address.clone();
     let ca = &certificates::issuer(cell, status, is_marked).await?;
     let (server, of_hosts) = certificates::renew(cell, ca, address.as_deref().unwrap_or_default()).await?;
     let of_service = addresses::needed_service(cell).await?;
@@ -62,6 +67,7 @@ async fn advance_surveyed(
         Ok((link, Err(foreign))) => return Ok((link.clone(), Some(foreign))),
         Err(_) => BTreeMap::new(),
     };
+
     let ordinals = &members.keys().copied().collect::<Vec<_>>();
     let survivor = survivor::wanted(cell, survey, ordinals).await?;
     if survivor.is_none() && survey.are_copies() {
@@ -74,6 +80,7 @@ async fn advance_surveyed(
         );
         return Err(Problem::new(Reason::VolumesRestored, message));
     }
+
     let may_found = workload::apply_members(cell, survey, ordinals).await?;
 
     let found = get_own(&cell.operator.own_api::<StatefulSet>(), &cell.names.set, cell.object).await?;
@@ -81,6 +88,7 @@ async fn advance_surveyed(
     let pod_zones = &zones::of_pods(cell, survey).await?;
     let spread = zones::plan(cell, survey, pod_zones, template).await?;
     let set = workload::apply_set(cell, survey, ordinals, survivor, found, spread.members_max).await?;
+
     if let Some(at) = survivor {
         return Err(survivor::advance(cell, survey, set.as_ref(), (at, ordinals)).await?);
     }
@@ -117,14 +125,20 @@ async fn advance_surveyed(
         (Err(_), Some(lost)) => return Err(lost),
         (Err(unreachable), None) => return Err(with_hindrances(cell, survey, unreachable).await),
     };
+
     let is_published =
         address == status.address && clients::publish(&link, status, settings(cell, ca, address), Some(&server)).await;
     if !is_marked {
         return Err(step.unwrap_or(Problem::new(Reason::Founding, "the members' volume claims are missing")));
     }
+
     let of_zones = zones::publish(&mut link, &members, pod_zones).await.err();
-    let unpublished = Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates");
-    Ok((link, step.or((!is_published).then_some(unpublished)).or(of_service).or(of_hosts).or(of_zones)))
+    let of_certificates = if is_published {
+        None
+    } else {
+        Some(Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates"))
+    };
+    Ok((link, step.or(of_certificates).or(of_service).or(of_hosts).or(of_zones)))
 }
 
 /// Puts what Kubernetes knows of the pods before the errors of the network.
@@ -141,26 +155,33 @@ async fn with_hindrances(cell: ManagedScope<'_>, survey: &Survey, unreachable: P
 /// Returns a problem if half of the last known voters have no volume any more, or a damaged one.
 fn lost_majority(survey: &Survey, status: &CellObjectStatus) -> Option<Problem> {
     let founded = status.conditions.iter().find(|of| of.type_ == FOUNDED && of.status == "True")?;
-    // The claims of the first members are marked one after another.
-    let has_volume = |member: &ListedMember| {
-        survey.claims.values().filter(|claim| claim.name_any() == format!("data-{}", member.name)).any(|claim| {
-            let is_first = claim.creation_timestamp().is_some_and(|made| made <= founded.last_transition_time);
-            claim.annotations().get(MEMBER_ANNOTATION).map_or(is_first, |id| *id == member.id)
-        })
-    };
     let voters = status.members.iter().filter(|member| !member.learner);
+    let voter_count = voters.clone().count();
     let damages = survey.damages();
-    let is_lost = |member: &&ListedMember| !has_volume(member) || damages.contains_key(&member.name);
-    let lost = Vec::from_iter(voters.clone().filter(is_lost).map(|member| &*member.name));
+    let is_lost = |member: &&ListedMember| !has_volume(survey, member, founded) || damages.contains_key(&member.name);
+    let lost = Vec::from_iter(voters.filter(is_lost).map(|member| &*member.name));
+    if lost.is_empty() || 2 * lost.len() < voter_count {
+        return None;
+    }
+
     let state = if damages.is_empty() { "gone" } else { "damaged or gone" };
-    let advice = if lost.len() < voters.clone().count() {
+    let advice = if lost.len() < voter_count {
         format!("set the annotation {SURVIVOR_ANNOTATION}")
     } else {
         "no member has sound data, so found the cell again from its backup (docs/operations/operator-recovery.md)"
             .into()
     };
     let message = format!("the volumes of {} are {state}: {advice}", lost.join(", "));
-    (!lost.is_empty() && 2 * lost.len() >= voters.count()).then(|| Problem::new(Reason::MajorityLost, message))
+    Some(Problem::new(Reason::MajorityLost, message))
+}
+
+fn has_volume(survey: &Survey, member: &ListedMember, founded: &Condition) -> bool {
+    let name = format!("data-{}", member.name);
+    survey.claims.values().filter(|claim| claim.name_any() == name).any(|claim| {
+        // The claims of the first members are marked one after another.
+        let is_first = claim.creation_timestamp().is_some_and(|made| made <= founded.last_transition_time);
+        claim.annotations().get(MEMBER_ANNOTATION).map_or(is_first, |id| *id == member.id)
+    })
 }
 
 /// Returns what clients get. It follows the spec, because members come and go.
@@ -182,11 +203,10 @@ async fn step(
 ) -> Option<Problem> {
     let (mut unfit, mut refusal) = workload::fit_volumes(cell, survey).await;
     let Some((set, revision)) = set.zip(set.and_then(revision_of)) else {
-        return Some(Problem::new(
-            Reason::WaitingForStatefulSet,
-            "Kubernetes has not seen the StatefulSet's change yet",
-        ));
+        let message = "Kubernetes has not seen the StatefulSet's change yet";
+        return Some(Problem::new(Reason::WaitingForStatefulSet, message));
     };
+
     // A new member receives a whole copy, and rewrites it.
     let is_small = amount::parse(&cell.spec.storage.size) < health.map(|of| of.stored_bytes.saturating_mul(2));
     if !unfit.is_empty() && (is_small || cell.spec.voters() < 3) {
@@ -196,11 +216,13 @@ async fn step(
     }
     if !unfit.is_empty() {
         let pod = set.spec.clone().and_then(|spec| spec.template.spec).unwrap_or_default();
-        unfit =
-            successor::replaceable(cell, survey, &pod, unfit).await.unwrap_or_else(|Problem { message, .. }| {
+        unfit = match successor::replaceable(cell, survey, &pod, unfit).await {
+            Ok(replaceable) => replaceable,
+            Err(Problem { message, .. }) => {
                 refusal = Some(Problem::new(Reason::VolumeUnfit, format!("no volume is replaced: {message}")));
                 BTreeSet::new()
-            });
+            }
+        };
     }
     unfit.extend(spread.moving);
 

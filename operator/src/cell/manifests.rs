@@ -72,6 +72,7 @@ pub(super) fn surroundings(ManagedScope { names, spec, .. }: ManagedScope<'_>, c
             "ports": [{ "name": "client", "port": CLIENT_PORT, "targetPort": "client" }],
         },
     });
+
     let of_base = SURROUNDINGS.iter().flat_map(|file| file.split("\n---")).map(|document| read(document, names));
     of_base.chain([config_map(&names.of("trust"), &json!({ "ca.crt": ca_pem })), service]).collect()
 }
@@ -107,6 +108,7 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     set["ordinals"] = json!(shape.survivor.map(|start| json!({ "start": start })));
     // The operator restarts pods. Kubernetes knows nothing of leaders and learners.
     set["updateStrategy"] = json!({ "type": "OnDelete" });
+
     let claim = &mut set["volumeClaimTemplates"][0]["spec"];
     claim["storageClassName"] = json!(shape.class);
     claim["resources"]["requests"]["storage"] = json!(shape.size);
@@ -127,6 +129,7 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     for volume in list(&mut pod["volumes"]).iter_mut().filter(|volume| volume["name"] == "ca") {
         volume["secret"]["secretName"] = json!(names.of("issuer"));
     }
+
     let container = &mut pod["containers"][0];
     container["envFrom"] = json!([{ "configMapRef": { "name": names.of("bootstrap") } }]);
     container["resources"] = shape.resources.clone();
@@ -139,9 +142,11 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     if spec.hold_cluster_version == Some(true) {
         list(&mut container["env"]).push(json!({ "name": "ETCD_HOLD_CLUSTER_VERSION", "value": "true" }));
     }
+
     let args = list(&mut container["args"]);
     args.retain(|arg| !arg.as_str().is_some_and(|arg| arg.starts_with("--initial-cluster=")));
     args.extend(spec.extra_args.iter().map(|arg| json!(arg)));
+
     fit_to_delay(pod, &spec.extra_args);
     adjust(template, cell, spec.backup.as_ref());
     if let Some(hash) = &shape.backup_hash {
@@ -169,10 +174,13 @@ pub(super) fn restore_pod(
     folder: Option<&String>,
     priority_class: Option<&str>,
 ) -> Value {
-    let (name, member) = (cell.names.of("restore"), &read(STATEFUL_SET, cell.names)["spec"]["template"]["spec"]);
+    let name = cell.names.of("restore");
+    let member = &read(STATEFUL_SET, cell.names)["spec"]["template"]["spec"];
+
     let mut args = vec![format!("--config={CELLS_PATH}/cells.json"), format!("--cell={}", cell.object.name_any())];
     args.extend(folder.map(|folder| format!("--backup-cell={folder}")));
     args.extend(from.time.as_ref().map(|time| format!("--at={time}")));
+
     let mut pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -209,6 +217,7 @@ fn adjust(template: &mut Value, ManagedScope { spec, .. }: ManagedScope<'_>, bac
         }
     }
     template["metadata"]["annotations"] = json!(spec.pod_annotations);
+
     let pod = &mut template["spec"];
     pod["nodeSelector"] = json!(spec.node_selector);
     pod["tolerations"] = json!(spec.tolerations);
@@ -228,11 +237,13 @@ fn adjust(template: &mut Value, ManagedScope { spec, .. }: ManagedScope<'_>, bac
     // The pod's status then says why it has ended, such as for an empty volume.
     container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
     list(&mut container["volumeMounts"]).extend(spec.extra_volume_mounts.iter().flatten().map(|mount| json!(mount)));
+
     if let Some(backup) = backup {
         let args = [format!("--backup={}", backup.url), "--backup-key-file=/etc/tenure/backup/key".to_string()];
         list(&mut container["args"]).extend(args.map(Value::String));
         let variables = backup.credentials_secret_name.iter().map(|name| json!({ "secretRef": { "name": name } }));
         list(&mut container["envFrom"]).extend(variables);
+
         let mount = json!({ "name": "backup", "mountPath": "/etc/tenure/backup", "readOnly": true });
         list(&mut container["volumeMounts"]).push(mount);
         let secret = json!({ "secretName": backup.key_secret_name, "defaultMode": 0o440 });

@@ -16,8 +16,8 @@
 mod addresses;
 mod authority;
 mod capacity;
-mod census;
 mod certificates;
+mod client_list;
 mod clients;
 mod founding;
 mod grace;
@@ -64,9 +64,11 @@ pub(crate) async fn reconcile(
     operator: Arc<Operator>,
     seen: Arc<PartialObjectMeta<CellObject>>,
 ) -> Result<Duration, Problem> {
-    let (objects, name) = (operator.cluster_api::<CellObject>(), seen.name_any());
+    let objects = operator.cluster_api::<CellObject>();
+    let name = seen.name_any();
     let Some(mut object) = objects.get_opt(&name).await? else { return Ok(Duration::MAX) };
     let names = &CellNames::new(&name, &operator.namespace);
+
     let mut deleted = Ok(());
     if object.metadata.deletion_timestamp.is_none() {
         set_finalizer(&objects, &mut object, true).await?;
@@ -77,6 +79,7 @@ pub(crate) async fn reconcile(
         if let Some(spec) = &object.spec.managed {
             managed::dismantle(ManagedScope { operator: &operator, object: &object, spec, names }).await?;
         }
+
         set_finalizer(&objects, &mut object, false).await?;
         operator.listings.forget(&name);
         operator.loads.forget(&name);
@@ -87,8 +90,8 @@ pub(crate) async fn reconcile(
     let mut status = object.status.clone().unwrap_or_default();
     let advanced = match &object.spec.managed {
         Some(spec) if !spec.paused => {
-            let advanced =
-                managed::advance(ManagedScope { operator: &operator, object: &object, spec, names }, &mut status).await;
+            let cell = ManagedScope { operator: &operator, object: &object, spec, names };
+            let advanced = managed::advance(cell, &mut status).await;
             let (is_progressing, reason, message) = match &advanced {
                 Ok((_, None)) => (false, "Settled", "the cell is as its spec says"),
                 Ok((_, Some(step))) | Err(step) => (true, step.reason.as_str(), step.message.as_str()),
@@ -100,17 +103,13 @@ pub(crate) async fn reconcile(
         }
         spec => {
             if spec.is_some() {
-                set_condition(
-                    &object,
-                    &mut status.conditions,
-                    (PROGRESSING, false),
-                    "Paused",
-                    "the operator changes nothing",
-                );
+                let message = "the operator changes nothing";
+                set_condition(&object, &mut status.conditions, (PROGRESSING, false), "Paused", message);
             }
             observe(&operator, &object, &mut status).await.map(|link| (link, None))
         }
     };
+
     let (outcome, pending) = match advanced {
         Ok((mut link, step)) => {
             let inspected = report::inspect(&operator, &object, &mut status, &mut link).await;
@@ -127,22 +126,17 @@ pub(crate) async fn reconcile(
             (Err(problem), None)
         }
     };
-    let concerning = |of: &CellObjectStatus| {
-        (
-            of.observed_generation,
-            of.clients.clone(),
-            of.applied.clone(),
-            [FOUNDED, READY, BACKUP_CURRENT].map(|type_| is_false(&of.conditions, type_)),
-        )
-    };
-    let (before, ready) = (object.status.as_ref().map(concerning), outcome.as_ref().map(|()| "Serving"));
+
+    let before = object.status.as_ref().map(concerning_tenants);
+    let ready = outcome.as_ref().map(|()| "Serving");
     operator
         .conclude(&object, (&mut status.conditions, &mut status.observed_generation), ready, pending.as_ref())
         .await;
     write_status(&objects, &mut object, &status).await?;
-    if before != Some(concerning(&status)) {
+    if before != Some(concerning_tenants(&status)) {
         operator.cell_changed(&name);
     }
+
     let replacing = status.conditions.iter().find(|condition| condition.type_ == REPLACING_CA);
     match (outcome, pending, replacing) {
         // These are steps, although the cell does not serve.
@@ -162,6 +156,12 @@ pub(crate) async fn reconcile(
     }
 }
 
+/// Returns the parts of a status whose change the cell's `Tenant`s have to see.
+fn concerning_tenants(status: &CellObjectStatus) -> impl PartialEq + use<> {
+    let are_false = [FOUNDED, READY, BACKUP_CURRENT].map(|type_| is_false(&status.conditions, type_));
+    (status.observed_generation, status.clients.clone(), status.applied.clone(), are_false)
+}
+
 /// Reports on a cell that the operator does not change.
 async fn observe(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus) -> Result<CellLink, Problem> {
     let (link, _) = report::ask(operator, object, status).await?;
@@ -177,24 +177,28 @@ async fn in_use(operator: &Operator, object: &CellObject) -> Result<Option<Strin
     if let Some(tenant) = any_tenant(operator, &object.name_any()).await? {
         return Ok(Some(format!("the cell serves until its Tenants are deleted or have moved, such as {tenant}")));
     }
+
     // A cell that is down proxies nobody.
     let Ok(link) = CellLink::open(&operator.own_api(), object).await else { return Ok(None) };
     let mut tenants = Members::of_client(&link).await?.tenants().await?;
     if let Some(problem) = report::proxied(&tenants) {
         return Ok(Some(problem.message));
     }
+
     tenants.retain(|tenant| !has_left(tenant));
     // A move may have brought a tenant that its Tenant's status does not show here yet. An external
     // cell goes on, and may have a second object.
-    for tenant in tenants.iter().filter(|_| object.spec.managed.is_some()) {
-        let Some((namespace, name)) = tenant.labels.get(NAMESPACE_LABEL).zip(tenant.labels.get(NAME_LABEL)) else {
-            continue;
-        };
-        let owner = Api::<TenantObject>::namespaced(operator.client.clone(), namespace).get_opt(name).await?;
-        if owner.is_some_and(|owner| owner.name_in_cell() == tenant.name) {
-            return Ok(Some(format!("the cell has {}, of Tenant {namespace}/{name}", tenant.name)));
+    if object.spec.managed.is_some() {
+        for tenant in &tenants {
+            let Some(namespace) = tenant.labels.get(NAMESPACE_LABEL) else { continue };
+            let Some(name) = tenant.labels.get(NAME_LABEL) else { continue };
+            let owner = Api::<TenantObject>::namespaced(operator.client.clone(), namespace).get_opt(name).await?;
+            if owner.is_some_and(|owner| owner.name_in_cell() == tenant.name) {
+                return Ok(Some(format!("the cell has {}, of Tenant {namespace}/{name}", tenant.name)));
+            }
         }
     }
+
     operator.listings.replace(&link.name, &tenants);
     Ok(None)
 }

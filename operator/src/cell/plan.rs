@@ -128,9 +128,8 @@ impl Seat {
     }
 
     fn is_unmarked(&self) -> bool {
-        self.member
-            .zip(self.volume)
-            .is_some_and(|(member, volume)| volume.member != Some(member.id) || (member.is_up && !volume.is_own_mark))
+        let (Some(member), Some(volume)) = (self.member, self.volume) else { return false };
+        volume.member != Some(member.id) || (member.is_up && !volume.is_own_mark)
     }
 
     /// Returns whether the volume may be a new one, which Kubernetes has made before the member of
@@ -165,6 +164,7 @@ impl Seat {
 pub(super) fn next_step(seats: &[Seat], wanted: usize) -> Option<(SeatStep, usize)> {
     let first =
         |step, is: &dyn Fn(usize, &Seat) -> bool| (0..seats.len()).find(|at| is(*at, &seats[*at])).map(|at| (step, at));
+
     let members = seats.iter().filter(|seat| seat.member.is_some()).count();
     if let Some(at) = seats.iter().position(|seat| seat.pod.is_some_and(|pod| pod.is_forced)) {
         return Some((SeatStep::Recreate, at));
@@ -211,8 +211,8 @@ pub(super) fn next_step(seats: &[Seat], wanted: usize) -> Option<(SeatStep, usiz
     let surplus = seats.iter().rposition(|seat| seat.member.is_some()).filter(|at| *at >= wanted);
     // A member is stopped before it is removed, so that it answers the requests that it has. With
     // fewer than three that would cost the majority. A volume lasts for as long as its pod runs.
-    let (replace, shrink) =
-        if members >= 3 { (SeatStep::Restart, SeatStep::Stop) } else { (SeatStep::Wait, SeatStep::Remove) };
+    let replace = if members >= 3 { SeatStep::Restart } else { SeatStep::Wait };
+    let shrink = if members >= 3 { SeatStep::Stop } else { SeatStep::Remove };
     harmless
         .or(first(replace, &|at, seat| at < wanted && seat.loses_data()))
         .or(surplus.map(|at| (shrink, at)))

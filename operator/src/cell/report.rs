@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kube::runtime::events::EventType;
+use rustls::ClientConfig;
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_provisioner::cells::Cell;
@@ -44,24 +45,20 @@ pub(super) async fn ask(
     object: &CellObject,
     status: &mut CellObjectStatus,
 ) -> Result<(CellLink, api::GetCellResponse), Problem> {
-    (status.leader, status.voters_up) = (None, None);
+    status.leader = None;
+    status.voters_up = None;
     status.members.iter_mut().for_each(|member| member.up = false);
+
     // The member has just served a linearizable read, so it knows every earlier change of members.
     let mut link = CellLink::open(&operator.own_api(), object).await?;
     let cell = link.client.get_cell_status(api::GetCellStatusRequest {}).await?.into_inner();
 
-    let listed = |member: &api::get_cell_response::Member| ListedMember {
-        name: member.name.clone(),
-        id: format!("{:x}", member.id),
-        learner: member.is_learner,
-        up: member.health.as_ref().is_some_and(|health| health.is_up),
-        zone: None,
-    };
-    status.members = cell.members.iter().map(listed).collect();
+    status.members = cell.members.iter().map(listed_member).collect();
     status.members.sort_by(|a, b| a.name.cmp(&b.name));
     let voters = status.members.iter().filter(|member| !member.learner);
     let wanted = object.spec.managed.as_ref().map_or(0, |spec| spec.voters()).max(voters.clone().count());
     status.voters_up = Some(format!("{}/{wanted}", voters.filter(|member| member.up).count()));
+
     status.leader = cell.members.iter().find(|member| member.is_leader).map(|member| member.name.clone());
     status.version = Some(cell.version.clone());
     status.cluster_id = Some(format!("{:016x}", cell.cluster_id));
@@ -74,6 +71,16 @@ pub(super) async fn ask(
     let disk_free_bytes = known.filter(|known| known.abs_diff(free) < cell.disk_free_bytes / 20).unwrap_or(free);
     status.capacity = Some(CellCapacity { tenants, tenants_max, stored_bytes, disk_free_bytes });
     Ok((link, cell))
+}
+
+fn listed_member(member: &api::get_cell_response::Member) -> ListedMember {
+    ListedMember {
+        name: member.name.clone(),
+        id: format!("{:x}", member.id),
+        learner: member.is_learner,
+        up: member.health.as_ref().is_some_and(|health| health.is_up),
+        zone: None,
+    }
 }
 
 /// Returns the status that the member at an ordinal reports, with or without a majority.
@@ -89,8 +96,14 @@ pub(super) async fn problem_at(cell: ManagedScope<'_>, at: usize) -> Option<api:
 }
 
 async fn client_at(cell: ManagedScope<'_>, at: usize) -> Option<AdminClient<Channel>> {
-    let config = admin_config(&address_of(&cell.operator.own_api(), cell.object).await.ok()?.1).ok()?;
-    Some(AdminClient::new(tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?))
+    let config = config_of(cell).await?;
+    let channel = tls_channel(&cell.names.url(at, ADMIN_PORT), || Ok(config)).await.ok()?;
+    Some(AdminClient::new(channel))
+}
+
+async fn config_of(cell: ManagedScope<'_>) -> Option<ClientConfig> {
+    let (_, secret) = address_of(&cell.operator.own_api(), cell.object).await.ok()?;
+    admin_config(&secret).ok()
 }
 
 async fn status_of(member: &mut AdminClient<Channel>) -> Option<api::GetCellResponse> {
@@ -100,9 +113,10 @@ async fn status_of(member: &mut AdminClient<Channel>) -> Option<api::GetCellResp
 
 /// Returns how many connections of clients the member at an ordinal has.
 pub(super) async fn connections_at(cell: ManagedScope<'_>, at: usize) -> Option<u64> {
-    let config = admin_config(&address_of(&cell.operator.own_api(), cell.object).await.ok()?.1).ok()?;
+    let config = config_of(cell).await?;
     let member = Cell { endpoints: vec![cell.names.url(at, ADMIN_PORT)], ..Cell::default() };
     let mut member = CellClient::connect(&member, Some(config), ONCE).await.ok()?;
+
     let tenants = member.tenants(api::ListTenantsRequest::default()).await.ok()?;
     Some(tenants.iter().flat_map(|tenant| &tenant.usage).map(|usage| usage.connections).sum())
 }
@@ -111,6 +125,7 @@ pub(super) async fn connections_at(cell: ManagedScope<'_>, at: usize) -> Option<
 pub(super) async fn report_damage(cell: ManagedScope<'_>, survey: &Survey, status: &mut CellObjectStatus) {
     let members = Vec::from_iter(survey.damages().iter().map(|(pod, cause)| format!("{pod}: {cause}")));
     let volumes = Vec::from_iter(survey.kept.iter().map(|name| format!("PersistentVolume {name} is kept")));
+
     for (type_, reason, said) in
         [("Damaged", Reason::MemberDamaged.as_str(), members), ("VolumesKept", "VolumeKept", volumes)]
     {
@@ -140,14 +155,16 @@ pub(super) async fn inspect(
         status.conditions.retain(|condition| condition.type_ != DRAINED);
         return Ok(None);
     }
+
     let placement = set_placement(object, status, link).await?;
     capacity::report(operator, object, status, &link.status, placement);
 
     let mut members = Members::of_client(link).await?;
     let tenants = members.tenants().await?;
+
     if is_due {
         operator.listings.replace(&link.name, &tenants);
-        match super::census::client_problems(&members, &tenants).await {
+        match super::client_list::client_problems(&members, &tenants).await {
             Ok(problems) => operator.listings.set_client_problems(&link.name, problems),
             Err(Problem { message, .. }) => tracing::warn!(cell = link.name, message, "list the clients"),
         }
@@ -155,10 +172,12 @@ pub(super) async fn inspect(
         report_backup(operator, object, status, &mut members).await;
         status.kept = Some(KeptTenants::of(kept::review(operator, &link.name, &tenants).await?));
     }
+
     if !object.spec.drain {
         status.conditions.retain(|condition| condition.type_ != DRAINED);
         return Ok(None);
     }
+
     let staying: Vec<_> = tenants.iter().filter(|tenant| is_hosted(tenant) && !has_left(tenant)).collect();
     let draining = staying.first().map(|first| {
         let why =
@@ -169,6 +188,7 @@ pub(super) async fn inspect(
         .unanswered
         .first()
         .map(|why| Problem::new(Reason::ClientsRemain, format!("a member may proxy: {}", why.of_one_member())));
+
     match draining.clone().or_else(|| proxied(&tenants)).or(silent) {
         Some(left) => {
             set_condition(object, &mut status.conditions, (DRAINED, false), left.reason.as_str(), &left.message)
@@ -200,17 +220,25 @@ async fn set_placement(
     status: &mut CellObjectStatus,
     link: &mut CellLink,
 ) -> Result<CellPlacement, Problem> {
-    let (wanted, mut present) = (capacity::wanted(object, status), change(link, PlacementChange::default()).await?);
-    let (before, mut applied) = (status.applied.clone().unwrap_or_default(), Vec::new());
+    let wanted = capacity::wanted(object, status);
+    let mut present = change(link, PlacementChange::default()).await?;
+
+    let before = status.applied.clone().unwrap_or_default();
+    let mut applied = Vec::new();
+    // Returns the value to write, if any. 0 takes a field back.
     let mut field = |name: &str, wanted: Option<u64>, present: Option<u64>| {
-        applied.extend(wanted.map(|_| name.to_string()));
-        (wanted != present && (wanted.is_some() || before.iter().any(|of| of == name))).then(|| wanted.unwrap_or(0))
+        if wanted.is_some() {
+            applied.push(name.to_string());
+        }
+        let is_ours = wanted.is_some() || before.iter().any(|of| of == name);
+        if is_ours && wanted != present { Some(wanted.unwrap_or(0)) } else { None }
     };
     let is_cordoned =
         field("cordoned", wanted.is_cordoned.then_some(1), present.is_cordoned.then_some(1)).map(|is| is > 0);
     let tenants = field("capacity.tenants", wanted.tenants, present.tenants);
     let stored_bytes = field("capacity.storedBytes", wanted.stored_bytes, present.stored_bytes);
-    if is_cordoned.is_some() || tenants.or(stored_bytes).is_some() {
+
+    if is_cordoned.is_some() || tenants.is_some() || stored_bytes.is_some() {
         present = change(link, PlacementChange { is_cordoned, tenants, stored_bytes }).await?;
     }
     status.applied = Some(applied).filter(|fields| !fields.is_empty());
@@ -228,9 +256,10 @@ async fn report_backup(operator: &Operator, object: &CellObject, status: &mut Ce
             if backup.until_seconds > 0 {
                 status.backup_folder = Some(backup.cell);
             }
-            Some(backup.problem).filter(|problem| !problem.is_empty()).map(failing)
+            if backup.problem.is_empty() { None } else { Some(failing(backup.problem)) }
         }
     };
+
     let outcome = problem.as_ref().map_or(Ok(("Restorable", "every tenant can be restored from the backup")), Err);
     operator.announce(object, &mut status.conditions, BACKUP_CURRENT, outcome).await;
 }
@@ -247,13 +276,15 @@ async fn report_no_backup(operator: &Operator, object: &CellObject, status: &mut
 }
 
 async fn report_agreement(operator: &Operator, object: &CellObject, status: &mut CellObjectStatus, members: &Members) {
-    let (mut differing, mut is_compared) = (BTreeSet::new(), false);
+    let mut differing = BTreeSet::new();
+    let mut is_compared = false;
     for mut member in members.reached().iter().cloned() {
         let Ok(answer) = member.client.get_cell_status(api::GetCellStatusRequest {}).await else { continue };
         let answer = answer.into_inner();
         is_compared |= answer.now_ms - answer.compared_at_ms < COMPARED_WITHIN_MS || answer.members.len() == 1;
         differing.extend(answer.members.into_iter().filter(|of| !of.differing_tenants.is_empty()).map(|of| of.name));
     }
+
     let conditions = &mut status.conditions;
     if !differing.is_empty() {
         let message =

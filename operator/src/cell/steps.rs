@@ -58,6 +58,7 @@ impl SurveyedCell<'_> {
         {
             return Problem::new(Reason::WaitingForClients, message);
         }
+
         let pod = self.cell.names.of(at);
         let (reason, message) = match step {
             SeatStep::MarkVolume => (Reason::MarkingVolume, format!("note the member on the volume of {pod}")),
@@ -73,10 +74,8 @@ impl SurveyedCell<'_> {
             SeatStep::RemoveDamaged => (Reason::RemovingMember, format!("remove the damaged member {pod}")),
             SeatStep::LeaveDamaged => {
                 let advice = "run tenurectl check, and delete the claims of the damaged ones; their volumes are kept";
-                return Problem::new(
-                    Reason::MemberDamaged,
-                    format!("{pod} is one of several members to replace: {advice}"),
-                );
+                let message = format!("{pod} is one of several members to replace: {advice}");
+                return Problem::new(Reason::MemberDamaged, message);
             }
             SeatStep::AddLearner => (Reason::AddingMember, format!("add {pod} as a learner")),
             SeatStep::Promote => (Reason::PromotingMember, format!("give {pod} its vote")),
@@ -84,6 +83,7 @@ impl SurveyedCell<'_> {
             SeatStep::Stop => (Reason::StoppingMember, format!("stop {pod}")),
             SeatStep::Wait => return self.wait_for(at).await,
         };
+
         if let Err(refusal) = self.carry_out(step, at).await {
             let reason = if refusal.reason == Reason::MemberDamaged { Reason::MemberDamaged } else { reason };
             return Problem::new(reason, format!("{message}: {}", refusal.message));
@@ -96,8 +96,10 @@ impl SurveyedCell<'_> {
 
     /// The plan names only pods, volumes and members that the survey has.
     async fn carry_out(&self, step: SeatStep, at: usize) -> Result<(), Problem> {
-        let (Survey { pods, claims, .. }, operator) = (self.survey, self.cell.operator);
+        let Survey { pods, claims, .. } = self.survey;
+        let operator = self.cell.operator;
         let id = self.seats[at].member.map_or(0, |member| member.id);
+
         match step {
             SeatStep::MarkVolume => {
                 let mut patch = own_mark(&claims[&at]);
@@ -105,10 +107,12 @@ impl SurveyedCell<'_> {
                     patch["metadata"]["annotations"][CLAIM_ANNOTATION] = json!(UNUSED);
                 }
                 patch["metadata"]["annotations"][MEMBER_ANNOTATION] = json!(format!("{id:x}"));
+
                 let class = pods.get(&at).and_then(|pod| pod.status.as_ref()?.qos_class.as_ref());
                 patch["metadata"]["annotations"][QOS_ANNOTATION] = json!(class);
                 let template = self.set.spec.as_ref().and_then(|set| set.template.spec.as_ref());
                 patch["metadata"]["annotations"][DEFAULT_ANNOTATION] = json!(template.and_then(rank::default_mark));
+
                 merge(&operator.own_api(), &claims[&at], patch).await?;
             }
             SeatStep::KeepVolume => self.keep(at).await?,
@@ -143,7 +147,8 @@ impl SurveyedCell<'_> {
     /// Has a volume retained. Kubernetes gives it to no other claim, because it goes on naming the
     /// UID of this one.
     async fn keep(&self, at: usize) -> Result<(), Problem> {
-        let (cell, pod) = (self.cell, self.cell.names.of(at));
+        let cell = self.cell;
+        let pod = cell.names.of(at);
         let name =
             self.survey.volume_name(at).ok_or(Problem::new(Reason::MemberDamaged, "its claim names no volume"))?;
         let patch = Patch::Merge(json!({
@@ -153,11 +158,12 @@ impl SurveyedCell<'_> {
             },
             "spec": { "persistentVolumeReclaimPolicy": "Retain" },
         }));
+
         match cell.operator.cluster_api::<PersistentVolume>().patch(name, &PatchParams::apply(MANAGER), &patch).await {
-            Err(kube::Error::Api(status)) if status.code == 403 => Err(Problem::new(
-                Reason::MemberDamaged,
-                format!("{}: apply the roles of this version's chart", status.message),
-            )),
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                let message = format!("{}: apply the roles of this version's chart", status.message);
+                Err(Problem::new(Reason::MemberDamaged, message))
+            }
             patched => Ok(patched.map(drop)?),
         }
     }
@@ -169,9 +175,11 @@ impl SurveyedCell<'_> {
             let message = "too many volumes are kept: find what damages them, and delete the earlier ones";
             return Err(Problem::new(Reason::MemberDamaged, message));
         }
+
         for at in (0..self.seats.len()).filter(|at| *at != damaged && self.seats[*at].member.is_some()) {
             let silent = Problem::new(Reason::CellUnreachable, format!("{} does not answer", self.cell.names.of(at)));
-            check_agreement(&status_at(self.cell, at).await.ok_or(silent)?, id)?;
+            let status = status_at(self.cell, at).await.ok_or(silent)?;
+            check_agreement(&status, id)?;
         }
         Ok(())
     }
@@ -181,12 +189,15 @@ impl SurveyedCell<'_> {
         let is_fit = |at: &usize| *at != changed && self.seats[*at].member.is_some_and(|of| of.is_up && !of.is_learner);
         let asked =
             (0..self.seats.len()).find(is_fit).ok_or(Problem::new(Reason::CellUnreachable, "no other voter is up"))?;
+
         let bearer = Bearer::Client { uri: &format!("{TENANT_URI_PREFIX}default"), user: "root" };
         // The clock of the member that is asked may be a little behind.
         let from_seconds = self.health.map_or(0, |health| health.now_ms / 1_000) - 5;
         let config = client_config(&self.ca.sign(bearer, from_seconds, CHANGE_SECONDS)?, &self.ca.pem)?;
+
         let channel = tls_channel(&self.cell.names.url(asked, CLIENT_PORT), || Ok(config)).await;
-        Ok(change.send(channel.map_err(|error| Problem::new(Reason::CellUnreachable, error.to_string()))?).await?)
+        let channel = channel.map_err(|error| Problem::new(Reason::CellUnreachable, error.to_string()))?;
+        Ok(change.send(channel).await?)
     }
 
     /// Returns why the member at `next` must not stop yet: its clients may have no other
@@ -195,19 +206,22 @@ impl SurveyedCell<'_> {
         let others = self.survey.pods.iter().filter(|(at, _)| **at != next);
         let ages = others.filter_map(|(at, pod)| Some((ready_seconds(pod)?, *at)));
         let (_, last) = ages.min().filter(|(seconds, _)| *seconds < RETURN_SECONDS_MAX)?;
+
         let [last_name, next_name] = [last, next].map(|at| self.cell.names.of(at));
         let counts = tokio::join!(connections_at(self.cell, last), connections_at(self.cell, next));
         let (Some(returned), Some(expected)) = counts else {
             return Some(format!("{last_name} or {next_name} does not tell its connections"));
         };
+
         let uid = self.survey.pods[&last].uid()?;
         let steady_seconds = self.cell.operator.returns.steady_seconds(uid, returned, now_seconds());
         let are_back = returned >= expected || steady_seconds >= self.cell.spec.min_ready_seconds.into();
-        (!are_back).then(|| {
-            format!(
-                "clients may be returning to {last_name}: it has {returned} connections, and {next_name} has {expected}"
-            )
-        })
+        if are_back {
+            return None;
+        }
+        Some(format!(
+            "clients may be returning to {last_name}: it has {returned} connections, and {next_name} has {expected}"
+        ))
     }
 
     async fn wait_for(&self, at: usize) -> Problem {
@@ -232,6 +246,7 @@ impl SurveyedCell<'_> {
             }
             Some(_) => "has not been ready for minReadySeconds",
         };
+
         let listed =
             self.health.iter().flat_map(|cell| &cell.members).find(|of| seat.member.is_some_and(|own| own.id == of.id));
         match listed.and_then(|member| member.health.as_ref()).filter(|health| !health.reason.is_empty()) {
@@ -243,13 +258,10 @@ impl SurveyedCell<'_> {
 
 /// Refuses a status in which a member other than the damaged one differs.
 fn check_agreement(status: &api::GetCellResponse, damaged: u64) -> Result<(), Problem> {
-    match status.members.iter().find(|of| of.id != damaged && !of.differing_tenants.is_empty()) {
-        Some(other) => Err(Problem::new(
-            Reason::MemberDamaged,
-            format!("the data of {} differs too: run tenurectl check", other.name),
-        )),
-        None => Ok(()),
-    }
+    let differing = status.members.iter().find(|of| of.id != damaged && !of.differing_tenants.is_empty());
+    let Some(other) = differing else { return Ok(()) };
+    let message = format!("the data of {} differs too: run tenurectl check", other.name);
+    Err(Problem::new(Reason::MemberDamaged, message))
 }
 
 #[cfg(test)]

@@ -35,18 +35,19 @@ pub(super) async fn replaceable(
     let class = class.map(|class| class.name_any()).unwrap_or_default();
     let size = &cell.spec.storage.size;
     let mut volumes = cell.operator.cluster_api::<PersistentVolume>().list(&ListParams::default()).await?.items;
+
     if has_provisioner {
         let mut classes = volumes.iter().filter_map(|volume| volume.spec.as_ref()?.storage_class_name.as_ref());
+        if classes.any(|of| *of == class) {
+            return Ok(unfit);
+        }
         let message = format!(
             "the class {class:?} has made no volume yet: show that it works with one claim and a pod, and keep those \
              until a member is replaced"
         );
-        return if classes.any(|of| *of == class) {
-            Ok(unfit)
-        } else {
-            Err(Problem::new(Reason::VolumeUnfit, message))
-        };
+        return Err(Problem::new(Reason::VolumeUnfit, message));
     }
+
     volumes.retain(|volume| is_free(volume, &class, size));
     let mut nodes = cell.operator.cluster_api::<Node>().list(&ListParams::default()).await?.items;
     nodes.retain(|node| admits(node, pod) && volumes.iter().any(|volume| reaches(node, volume)));
@@ -57,6 +58,7 @@ pub(super) async fn replaceable(
         let taken = Vec::from_iter(others.filter_map(|(_, pod)| pod.spec.as_ref()?.node_name.clone()));
         nodes.iter().any(|node| !taken.contains(&node.name_any()))
     });
+
     if unfit.is_empty() {
         let message = format!(
             "the class {class:?} has no free PersistentVolume of {size} on a node that can run {waiting}: add such \

@@ -62,19 +62,19 @@ impl Survey {
     pub(super) async fn read(ManagedScope { operator, object, names, .. }: ManagedScope<'_>) -> Result<Self, Problem> {
         let labelled = ListParams::default().labels(&format!("app.kubernetes.io/name={}", names.set));
         let pods = by_ordinal(operator.own_api().list(&labelled).await?.items, &names.of(""));
+
         // A claim that a person has made need not have the label.
         let claims = operator.own_api().list(&ListParams::default()).await?.items;
         let claims = by_ordinal(claims, &format!("data-{}", names.of("")));
+
         let damaged = ListParams::default().labels(&format!("{DAMAGED_LABEL}={}", object.name_any()));
         let volumes = match operator.cluster_api::<PersistentVolume>().list(&damaged).await {
             // With the role of an earlier chart only the step that keeps a volume fails.
             Err(kube::Error::Api(status)) if status.code == 403 => Vec::new(),
             listed => listed?.items,
         };
-        let is_retained = |volume: &&PersistentVolume| {
-            volume.spec.as_ref().is_some_and(|of| of.persistent_volume_reclaim_policy.as_deref() == Some("Retain"))
-        };
-        Ok(Survey { pods, claims, kept: volumes.iter().filter(is_retained).map(|of| of.name_any()).collect() })
+        let kept = volumes.iter().filter(|volume| is_retained(volume)).map(|volume| volume.name_any()).collect();
+        Ok(Survey { pods, claims, kept })
     }
 
     /// Returns the name of the volume that a claim is bound to.
@@ -89,18 +89,13 @@ impl Survey {
 
     /// Returns the ordinals whose volumes have a member's data.
     pub(super) fn used(&self) -> Vec<usize> {
-        let is_used = |claim: &PersistentVolumeClaim| {
-            volume_of(claim).member.is_some() && claim.annotations().get(CLAIM_ANNOTATION).is_none_or(|of| of != UNUSED)
-        };
         self.claims.iter().filter(|(_, claim)| is_used(claim)).map(|(at, _)| *at).collect()
     }
 
     /// Returns whether all volumes with data were restored, perhaps from an earlier time.
     pub(super) fn are_copies(&self) -> bool {
-        let is_copy = |claim: &PersistentVolumeClaim| {
-            claim.annotations().contains_key(CLAIM_ANNOTATION) && !volume_of(claim).is_own_mark
-        };
-        !self.used().is_empty() && self.used().iter().all(|at| is_copy(&self.claims[at]))
+        let used = self.used();
+        !used.is_empty() && used.iter().all(|at| is_copy(&self.claims[at]))
     }
 
     pub(super) fn outdated(&self, revision: &str) -> Vec<&Pod> {
@@ -128,6 +123,18 @@ impl Survey {
     }
 }
 
+fn is_retained(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|of| of.persistent_volume_reclaim_policy.as_deref() == Some("Retain"))
+}
+
+fn is_used(claim: &PersistentVolumeClaim) -> bool {
+    volume_of(claim).member.is_some() && claim.annotations().get(CLAIM_ANNOTATION).is_none_or(|of| of != UNUSED)
+}
+
+fn is_copy(claim: &PersistentVolumeClaim) -> bool {
+    claim.annotations().contains_key(CLAIM_ANNOTATION) && !volume_of(claim).is_own_mark
+}
+
 /// Returns the revision of a StatefulSet's template, once Kubernetes has seen it.
 pub(super) fn revision_of(set: &StatefulSet) -> Option<String> {
     set.status.clone().filter(|status| status.observed_generation == set.metadata.generation)?.update_revision
@@ -150,7 +157,10 @@ pub(super) fn last_words(pod: &Pod) -> Option<String> {
 /// Returns what a member has said of its damage. A pod that is being deleted tells nothing, because
 /// its claim may be a new one.
 fn damage_of(pod: &Pod) -> Option<String> {
-    let end = last_end(pod).filter(|end| end.exit_code == DAMAGED_CODE && pod.metadata.deletion_timestamp.is_none())?;
+    let end = last_end(pod)?;
+    if end.exit_code != DAMAGED_CODE || pod.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
 
     // The exit code decides. The kubelet keeps only the end of the log, which may lack the line.
     let words = end.message.unwrap_or_default();
@@ -180,20 +190,21 @@ pub(super) fn members_of(
     cell: &api::GetCellResponse,
     names: &CellNames,
 ) -> Result<BTreeMap<usize, SeatMember>, Problem> {
-    let seated = |member: &api::get_cell_response::Member| {
-        let api::get_cell_response::Member { id, is_leader, is_learner, .. } = *member;
-        let Some(at) = (0..SEATS).find(|at| member.peer_urls == [names.url(*at, PEER_PORT)]) else {
-            let message =
-                format!("{} is no pod of the cell: run etcdctl member remove {id:x}", member.peer_urls.join(","));
-            return Err(Problem::new(Reason::ForeignMember, message));
-        };
-        let health = member.health.clone().unwrap_or_default();
-        let is_near = health.entries_behind.is_none_or(|behind| behind <= ENTRIES_BEHIND_MAX);
-        let has_started = !member.name.is_empty();
-        let is_caught_up = health.is_up && is_near && has_started;
-        Ok((at, SeatMember { id, is_leader, is_learner, has_started, is_up: health.is_up, is_caught_up }))
+    cell.members.iter().map(|member| seated(member, names)).collect()
+}
+
+fn seated(member: &api::get_cell_response::Member, names: &CellNames) -> Result<(usize, SeatMember), Problem> {
+    let api::get_cell_response::Member { id, is_leader, is_learner, .. } = *member;
+    let Some(at) = (0..SEATS).find(|at| member.peer_urls == [names.url(*at, PEER_PORT)]) else {
+        let message = format!("{} is no pod of the cell: run etcdctl member remove {id:x}", member.peer_urls.join(","));
+        return Err(Problem::new(Reason::ForeignMember, message));
     };
-    cell.members.iter().map(seated).collect()
+
+    let health = member.health.clone().unwrap_or_default();
+    let is_near = health.entries_behind.is_none_or(|behind| behind <= ENTRIES_BEHIND_MAX);
+    let has_started = !member.name.is_empty();
+    let is_caught_up = health.is_up && is_near && has_started;
+    Ok((at, SeatMember { id, is_leader, is_learner, has_started, is_up: health.is_up, is_caught_up }))
 }
 
 /// Returns for how long a pod has been ready.

@@ -38,6 +38,7 @@ pub(super) async fn wanted(
     let is_noted = |claim: &PersistentVolumeClaim| claim.annotations().contains_key(SURVIVOR_ANNOTATION);
     let begun = survey.claims.iter().find(|(_, claim)| is_noted(claim)).map(|(at, _)| *at);
     let wanted = choose(cell, survey, begun, members).await?;
+
     // The new survivor's claim comes first, so that one always has the note.
     for is_wanted in [true, false] {
         for (at, claim) in &survey.claims {
@@ -63,11 +64,13 @@ async fn choose(
         let at = cell.names.ordinal(pod.trim()).filter(|at| survey.used().contains(at));
         at.ok_or_else(|| invalid("want the name of a member's pod whose volume has data"))
     });
+
     match (begun, named_at) {
         (Some(at), _) if members == [at] => {
             let are_cleared =
                 survey.claims.iter().all(|(of, claim)| *of == at || claim.metadata.deletion_timestamp.is_some());
-            Ok((named.is_some() || !are_cleared || survey.are_copies()).then_some(at))
+            let stays_alone = named.is_some() || !are_cleared || survey.are_copies();
+            Ok(if stays_alone { Some(at) } else { None })
         }
         // The first choice may not have been able to start.
         (Some(at), other) => Ok(Some(other.and_then(Result::ok).unwrap_or(at))),
@@ -76,7 +79,8 @@ async fn choose(
         (None, Some(_)) if !members.is_empty() => {
             let message = format!("removed the annotation {SURVIVOR_ANNOTATION}, because the cell has a majority");
             cell.operator.event(cell.object, EventType::Warning, Reason::InvalidSurvivor.as_str(), &message).await;
-            remove_annotation(cell).await.map(|()| None)
+            remove_annotation(cell).await?;
+            Ok(None)
         }
         (None, Some(at)) => match problem_at(cell, at.clone()?).await {
             Some(CellProblem::MajorityLost) => at.map(Some),
@@ -98,11 +102,13 @@ pub(super) async fn advance(
     set: Option<&StatefulSet>,
     (at, members): (usize, &[usize]),
 ) -> Result<Problem, Problem> {
-    let (operator, name) = (cell.operator, cell.names.of(at));
+    let operator = cell.operator;
+    let name = cell.names.of(at);
     let are_stopped = survey.pods.iter().all(|(of, pod)| *of == at || pod.metadata.deletion_timestamp.is_some());
     let (Some(revision), Some(pod), true) = (set.and_then(revision_of), survey.pods.get(&at), are_stopped) else {
         return Ok(Problem::new(Reason::Recovering, format!("stop all members but {name}")));
     };
+
     if pod.labels().get("controller-revision-hash") != Some(&revision) {
         delete(&operator.own_api(), pod).await?;
     } else if members == [at] {
@@ -115,8 +121,7 @@ pub(super) async fn advance(
         operator.event(cell.object, EventType::Warning, "Recovered", &format!("the cell goes on from {name}")).await;
         remove_annotation(cell).await?;
     }
-    Ok(Problem::new(
-        Reason::Recovering,
-        format!("start {name} alone; with a backup it serves once it has read the store"),
-    ))
+
+    let message = format!("start {name} alone; with a backup it serves once it has read the store");
+    Ok(Problem::new(Reason::Recovering, message))
 }

@@ -61,23 +61,28 @@ pub(super) async fn dismantle(cell: ManagedScope<'_>) -> Result<(), Problem> {
 /// Applies the list by which a member without data founds or joins the cell. `members` has the
 /// ordinals of a majority that answers. Returns whether pods may found a cell.
 pub(super) async fn apply_members(cell: ManagedScope<'_>, survey: &Survey, members: &[usize]) -> Result<bool, Problem> {
-    let (maps, status) = (cell.operator.own_api::<ConfigMap>(), cell.object.status.clone().unwrap_or_default());
+    let maps = cell.operator.own_api::<ConfigMap>();
+    let status = cell.object.status.clone().unwrap_or_default();
     let found = get_own(&maps, &cell.names.of("bootstrap"), cell.object).await?;
     let is_new =
         found.as_ref().map(|map| map.data.as_ref().and_then(|of| of.get(CLUSTER_STATE)).is_some_and(|of| of == "new"));
     let used = survey.used();
+
     // Pods without data must never found a second cell under the first one's name, unless the spec
     // says so. Tenants must have learned by then that the cell lacks its data.
     let is_asked = cell.spec.bootstrap.is_some() && is_false(&status.conditions, FOUNDED) && members.is_empty();
     let may_found = used.is_empty() && (is_asked || is_new.unwrap_or(status.members.is_empty() && members.is_empty()));
     let ordinals = [members.to_vec(), used].into_iter().find(|known| !known.is_empty());
+
     // Founders must all get the same list, whatever the spec says meanwhile.
     if is_new != Some(may_found) || (!may_found && !members.is_empty()) {
         let ordinals = ordinals.unwrap_or_else(|| (0..cell.spec.voters()).collect());
         apply(&maps, found, manifests::bootstrap(cell.names, &ordinals, !may_found), cell.object).await?;
         // Their next start may be minutes away.
-        for pod in survey.pods.values().filter(|_| may_found) {
-            delete(&cell.operator.own_api(), pod).await?;
+        if may_found {
+            for pod in survey.pods.values() {
+                delete(&cell.operator.own_api(), pod).await?;
+            }
         }
     }
     Ok(may_found)
@@ -93,8 +98,11 @@ pub(super) async fn apply_set(
     found: Option<StatefulSet>,
     members_per_zone: Option<usize>,
 ) -> Result<Option<StatefulSet>, Problem> {
-    let (sets, spec, has_answered) = (cell.operator.own_api::<StatefulSet>(), cell.spec, !members.is_empty());
+    let sets = cell.operator.own_api::<StatefulSet>();
+    let spec = cell.spec;
+    let has_answered = !members.is_empty();
     let old = found.as_ref().and_then(|set| set.spec.clone()).unwrap_or_default();
+
     let present = old.replicas.map_or(0, |replicas| replicas.unsigned_abs() as usize);
     // A member that is being replaced keeps its pod, so that the disruption budget misses it.
     let kept = if has_answered { present.min(spec.voters()) } else { present };
@@ -112,11 +120,13 @@ pub(super) async fn apply_set(
     if found.as_ref().is_some_and(|set| set.metadata.deletion_timestamp.is_some()) {
         return Ok(None);
     }
+
     let old_hash = old.template.metadata.and_then(|of| of.annotations?.remove(BACKUP_ANNOTATION));
     if old_hash.is_some() && spec.backup.is_none() {
         let message = "the members now restart without a backup: if that is a mistake, set spec.managed.backup again";
         cell.operator.event(cell.object, EventType::Warning, "SwitchingBackupOff", message).await;
     }
+
     // Pods could not start without those Secrets.
     let backup_hash = match backup_hash(cell).await {
         Err(_) if found.is_some() && !is_changed => old_hash,
@@ -128,14 +138,17 @@ pub(super) async fn apply_set(
     };
     let priority_class = rank::priority_class(cell).await?;
     let shape = SetShape { replicas, survivor, size, class, backup_hash, priority_class, resources, members_per_zone };
+
     // This also shows that Kubernetes will accept a successor.
     let wanted = manifests::stateful_set(cell, &shape);
     let set = apply(&sets, found, wanted, cell.object).await?;
+
     if !is_changed || survivor.is_some() {
         return Ok(Some(set));
     }
     let orphan = DeleteParams { propagation_policy: Some(PropagationPolicy::Orphan), ..only(&set) };
-    Ok(sets.delete(&set.name_any(), &orphan).await.map(|_| None)?)
+    sets.delete(&set.name_any(), &orphan).await?;
+    Ok(None)
 }
 
 /// Stops all members.
@@ -149,24 +162,23 @@ pub(super) async fn stop(cell: ManagedScope<'_>, survey: &Survey) -> Result<(), 
 
 /// Reads a size. Kubernetes stores one such as 1.1Gi in thousandths of a byte.
 pub(super) fn bytes_of(size: &str) -> Option<u64> {
-    size.strip_suffix('m')
-        .map_or_else(|| amount::parse(size), |thousandths| Some(amount::parse(thousandths)?.div_ceil(1_000)))
+    match size.strip_suffix('m') {
+        Some(thousandths) => Some(amount::parse(thousandths)?.div_ceil(1_000)),
+        None => amount::parse(size),
+    }
 }
 
 /// Returns a hash of the backup's key and credentials, which members read only when they start.
 async fn backup_hash(cell: ManagedScope<'_>) -> Result<Option<String>, Problem> {
     let Some(backup) = &cell.spec.backup else { return Ok(None) };
+
     let mut all = Vec::new();
     for name in [&backup.key_secret_name].into_iter().chain(&backup.credentials_secret_name) {
-        let missing = format!("the backup needs the Secret {}/{name}", cell.operator.namespace);
-        all.push(
-            cell.operator
-                .own_api::<Secret>()
-                .get_opt(name)
-                .await?
-                .ok_or(Problem::new(Reason::SecretNotFound, missing))?
-                .data,
-        );
+        let Some(secret) = cell.operator.own_api::<Secret>().get_opt(name).await? else {
+            let message = format!("the backup needs the Secret {}/{name}", cell.operator.namespace);
+            return Err(Problem::new(Reason::SecretNotFound, message));
+        };
+        all.push(secret.data);
     }
     Ok(Some(short_hash(json!(all).to_string())))
 }
@@ -188,17 +200,17 @@ pub(super) async fn drop_unbound(cell: ManagedScope<'_>, survey: &Survey, set: &
             .spec
             .as_ref()
             .is_some_and(|of| of.volume_name.is_none() && of.selector.is_none() && of.data_source_ref.is_none());
-        if is_pending
-            && is_plain
-            && claim.creation_timestamp() < set.creation_timestamp()
-            && claim.labels().contains_key("app.kubernetes.io/name")
-        {
-            let unchanged = Preconditions { uid: claim.uid(), resource_version: claim.resource_version() };
-            let claims = cell.operator.own_api::<PersistentVolumeClaim>();
-            claims.delete(&claim.name_any(), &DeleteParams::default().preconditions(unchanged)).await?;
-            if let Some(pod) = survey.pods.get(at) {
-                delete(&cell.operator.own_api(), pod).await?;
-            }
+        let is_earlier = claim.creation_timestamp() < set.creation_timestamp();
+        let has_label = claim.labels().contains_key("app.kubernetes.io/name");
+        if !(is_pending && is_plain && is_earlier && has_label) {
+            continue;
+        }
+
+        let unchanged = Preconditions { uid: claim.uid(), resource_version: claim.resource_version() };
+        let claims = cell.operator.own_api::<PersistentVolumeClaim>();
+        claims.delete(&claim.name_any(), &DeleteParams::default().preconditions(unchanged)).await?;
+        if let Some(pod) = survey.pods.get(at) {
+            delete(&cell.operator.own_api(), pod).await?;
         }
     }
     Ok(())
@@ -207,10 +219,13 @@ pub(super) async fn drop_unbound(cell: ManagedScope<'_>, survey: &Survey, set: &
 /// Asks for larger volumes. Returns the ordinals of those that only a replacement makes fit, and
 /// why another is not expanded yet.
 pub(super) async fn fit_volumes(cell: ManagedScope<'_>, survey: &Survey) -> (BTreeSet<usize>, Option<Problem>) {
-    let (storage, mut unfit, mut refusal) = (&cell.spec.storage, BTreeSet::new(), None);
+    let storage = &cell.spec.storage;
     let is_small = |size: Option<&String>| {
         size.and_then(|size| bytes_of(size)).is_some_and(|bytes| Some(bytes) < bytes_of(&storage.size))
     };
+
+    let mut unfit = BTreeSet::new();
+    let mut refusal = None;
     for (at, claim) in survey.claims.iter().filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none()) {
         let status = claim.status.clone().unwrap_or_default();
         let capacity = status.capacity.as_ref().and_then(|of| of.get("storage")).map(|size| &size.0);
@@ -218,9 +233,9 @@ pub(super) async fn fit_volumes(cell: ManagedScope<'_>, survey: &Survey) -> (BTr
         let is_short = is_small(capacity.or(size_of(claim)));
         let is_infeasible =
             status.allocated_resource_statuses.iter().flatten().any(|(_, state)| state.ends_with("Infeasible"));
-        if (storage.storage_class_name.is_some() && *class_of(claim) != storage.storage_class_name)
-            || (is_short && is_infeasible)
-        {
+        let has_other_class = storage.storage_class_name.is_some() && *class_of(claim) != storage.storage_class_name;
+
+        if has_other_class || (is_short && is_infeasible) {
             unfit.insert(*at);
         } else if is_short && is_small(size_of(claim)) {
             let patch = json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } });
