@@ -14,7 +14,9 @@ pub(super) async fn report(scope: &mut TenantScope<'_>, cell: &str, tenant: &str
     let Some(problem) = scope.operator.listings.client_problem(cell, tenant) else {
         return conditions.retain(|condition| condition.type_ != CLIENTS_AT_RISK);
     };
-    let (reason, message) = (problem.reason.as_str(), &problem.message);
+
+    let reason = problem.reason.as_str();
+    let message = &problem.message;
     if conditions.iter().all(|condition| condition.reason != reason) {
         scope.operator.event(&scope.object, EventType::Warning, reason, message).await;
     }

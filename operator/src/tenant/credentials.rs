@@ -50,13 +50,15 @@ impl CellReach {
                 "the cell gives no credentials: its members need --issuer-cert-file and client URLs with https";
             return Err(Problem::new(Reason::CellRefused, message));
         }
+
         let mut bundles = vec![(link.name.clone(), link.ca_bundle().to_string())];
         for name in scope.status.former_cells.iter().flatten() {
             let former = scope.operator.cluster_api::<CellObject>().get_opt(name).await?;
             bundles.extend(former.and_then(|cell| Some((name.clone(), cell.status?.clients?.ca_bundle))));
         }
+
         let host = CellNames::new(&link.name, &scope.operator.namespace).service_host("client");
-        let service = has_service.then(|| format!("{host}:{CLIENT_PORT}"));
+        let service = if has_service { Some(format!("{host}:{CLIENT_PORT}")) } else { None };
         Ok(CellReach { endpoints, stable_endpoints, service, bundles })
     }
 
@@ -64,13 +66,11 @@ impl CellReach {
     /// tenant no longer has. That is no reason to restart its control plane.
     fn differs_only_by_former_cells(&self, status: &TenantObjectStatus, present: &str, wanted: &str) -> bool {
         let is_unchanged = |(cell, bundle): &(String, String)| {
-            status
-                .trusted
-                .iter()
-                .flatten()
-                .any(|trusted| trusted.cell == *cell && trusted.ca_hash == short_hash(bundle))
+            let mut trusted = status.trusted.iter().flatten();
+            trusted.any(|trusted| trusted.cell == *cell && trusted.ca_hash == short_hash(bundle))
         };
-        let (present, wanted) = (cas_in(present), cas_in(wanted));
+        let present = cas_in(present);
+        let wanted = cas_in(wanted);
         self.bundles.iter().all(is_unchanged)
             && present.first() == wanted.first()
             && wanted.iter().all(|ca| present.contains(ca))
@@ -98,11 +98,14 @@ pub(super) async fn write(
     tenant: &api::Tenant,
     own_ca: Option<&Certified>,
 ) -> Result<(), Problem> {
-    let (object, name) = (&scope.object, scope.object.secret_name());
-    let (secrets, wanted) = (scope.operator.api_beside(object), &object.spec.credentials);
+    let object = &scope.object;
+    let name = object.secret_name();
+    let secrets = scope.operator.api_beside(object);
+    let wanted = &object.spec.credentials;
     let destination = Destination { secrets, name: name.clone(), wanted, own_ca, of_kamaji: None };
     let (credentials, renewal_seconds) = destination.fill(scope, link, reach, tenant).await?;
     let further = write_further(scope, &credentials).await;
+
     let names = Vec::from_iter(wanted.secrets.iter().flat_map(WantedSecret::names));
     scope.status.further_secret_names = Some(names).filter(|names| !names.is_empty());
     scope.status.renewal_time = Some(time_of(renewal_seconds));
@@ -112,19 +115,30 @@ pub(super) async fn write(
 
 /// Writes all that it can of `credentials.secrets`, because each has a certificate that expires.
 async fn write_further(scope: &TenantScope<'_>, credentials: &TenantAccess) -> Result<(), Problem> {
-    let (object, mut outcome) = (&scope.object, Ok(()));
-    let (secrets, all) = (scope.operator.api_beside::<Secret>(object), &object.spec.credentials.secrets);
+    let object = &scope.object;
+    let secrets = scope.operator.api_beside::<Secret>(object);
+    let all = &object.spec.credentials.secrets;
     check_names(&object.secret_name(), all)?;
+
+    let mut outcome = Ok(());
     for wanted in all {
-        let written = async {
-            for (name, secret) in wanted.names().iter().zip(credentials.secrets(wanted)?) {
-                put(&secrets, get_own(&secrets, name, object).await?, secret, object).await?;
-            }
-            Ok(())
-        };
-        outcome = outcome.and(written.await);
+        let written = write_item(&secrets, wanted, credentials, object).await;
+        outcome = outcome.and(written);
     }
     outcome
+}
+
+async fn write_item(
+    secrets: &Api<Secret>,
+    wanted: &WantedSecret,
+    credentials: &TenantAccess,
+    object: &TenantObject,
+) -> Result<(), Problem> {
+    for (name, secret) in wanted.names().iter().zip(credentials.secrets(wanted)?) {
+        let found = get_own(secrets, name, object).await?;
+        put(secrets, found, secret, object).await?;
+    }
+    Ok(())
 }
 
 /// Applies a Secret. Its type cannot change, so one of another type is replaced.
@@ -158,22 +172,27 @@ impl Destination<'_> {
         reach: &CellReach,
         tenant: &api::Tenant,
     ) -> Result<(TenantAccess, i64), Problem> {
-        let (object, name, endpoints) = (&scope.object, &tenant.name, reach.endpoints.join(","));
+        let object = &scope.object;
+        let name = &tenant.name;
         if self.own_ca.is_none() && !tenant.trusted_ca_pem.is_empty() {
             let message =
                 format!("the tenant trusts a CA of its own: run tenurectl tenant trusted-ca {name} --of-cell");
             return Err(Problem::new(Reason::ForeignCa, message));
         }
+
         let mut ca_pem = trusted_pem(self.own_ca, &reach.bundles.iter().map(|(_, pem)| &**pem).collect::<String>())?;
-        let (uri, signer) = (format!("{TENANT_URI_PREFIX}{name}"), self.of_kamaji.or(self.own_ca));
+        let uri = format!("{TENANT_URI_PREFIX}{name}");
+        let signer = self.of_kamaji.or(self.own_ca);
         let bearer = Bearer::Client { uri: &uri, user: self.user() };
         let found = get_own(&self.secrets, &self.name, object).await?;
         let old = found.as_ref().and_then(|secret| certified_in(secret).ok());
-        let is_too_old = |old: &Certified| old.begin_seconds() * 1_000 < tenant.credentials_valid_from_ms;
-        if let Some((found, old)) = found.as_ref().zip(old.as_ref()).filter(|_| self.of_kamaji.is_some()) {
+
+        if self.of_kamaji.is_some()
+            && let (Some(found), Some(old)) = (&found, &old)
+        {
             let present = pem_in(found, "ca.crt").unwrap_or_default();
             // The plane's certificate is refused too after a revocation of all, or a restore.
-            if *name == object.name_in_cell() && (is_too_old(old) || !old.has_uri(&uri)) {
+            if *name == object.name_in_cell() && (is_too_old(old, tenant) || !old.has_uri(&uri)) {
                 ca_pem += &format!("# Certificates count from second {}.\n", first_valid_second(link, tenant).await?);
             } else if is_same_trust(&present, &ca_pem)
                 || reach.differs_only_by_former_cells(&scope.status, &present, &ca_pem)
@@ -181,31 +200,25 @@ impl Destination<'_> {
                 ca_pem = present;
             }
         }
+
         // A further CA brings a new certificate, by which members tell who has that CA.
         let known = cas_in(&found.as_ref().and_then(|secret| pem_in(secret, "ca.crt").ok()).unwrap_or_default());
         let has_all_cas = cas_in(&ca_pem).iter().all(|ca| known.contains(ca));
-        let kept = old.filter(|_| has_all_cas).filter(|old| {
-            let is_revoked = is_too_old(old) || tenant.revoked_serials.iter().any(|serial| old.has_serial(serial));
-            // A member signs with a new CA a little before all members do.
-            let signers = signer.map_or([&*ca_pem, &link.status.ca_pem], |ca| [&*ca.pem; 2]);
-            let is_signed = signers.iter().any(|signer| old.is_for(bearer, signer));
-            let lives = [self.life_seconds(), self.life_seconds().min(CERTIFICATE_SECONDS_MAX.cast_signed())];
-            let has_life = lives.contains(&(old.end_seconds() - old.begin_seconds()));
-            !is_revoked && is_signed && has_life && now_seconds() < old.renewal_seconds(self.life_seconds())
-        });
+        // A member signs with a new CA a little before all members do.
+        let signers = signer.map_or([&*ca_pem, &link.status.ca_pem], |ca| [&*ca.pem; 2]);
+        let kept = old.filter(|old| has_all_cas && self.is_still_good(old, bearer, signers, tenant));
         let is_new = kept.is_none();
         let certified = match (kept, signer) {
             (Some(kept), _) => kept,
             (None, Some(ca)) => ca.sign(bearer, first_valid_second(link, tenant).await?, self.life_seconds())?,
             (None, None) => self.issue(link, name).await?,
         };
+
         let renewal_seconds = certified.renewal_seconds(self.life_seconds());
         if is_new && renewal_seconds <= now_seconds() {
             // Each written Secret causes another look, which would renew it again.
-            return Err(Problem::new(
-                Reason::SigningFailed,
-                "a new certificate is old already: check the clocks and the CA's end",
-            ));
+            let message = "a new certificate is old already: check the clocks and the CA's end";
+            return Err(Problem::new(Reason::SigningFailed, message));
         }
 
         let directory = self.wanted.mount_path.as_deref().unwrap_or("/etc/kubernetes/pki/tenure");
@@ -214,9 +227,11 @@ impl Destination<'_> {
             key_pem: certified.key.pem()?,
             certificate_pem: certified.pem,
             endpoints: reach.endpoints.clone(),
-            address: reach.stable_endpoints.first().filter(|_| reach.stable_endpoints.len() == 1).cloned(),
+            address: if let [only] = &reach.stable_endpoints[..] { Some(only.clone()) } else { None },
             directory: directory.trim_end_matches('/').to_string(),
         };
+
+        let endpoints = reach.endpoints.join(",");
         let [ca, certificate, key] = credentials.paths();
         let flags = format!(
             "--etcd-servers={endpoints} --etcd-cafile={ca} --etcd-certfile={certificate} --etcd-keyfile={key}\n"
@@ -229,6 +244,7 @@ impl Destination<'_> {
             ("apiserver-flags", &flags),
         ];
         put(&self.secrets, found, tls_secret(&self.name, &entries), object).await?;
+
         if is_new {
             scope.event("Issued", &format!("Secret {} has a new certificate", self.name)).await;
         }
@@ -242,6 +258,14 @@ impl Destination<'_> {
         Ok((credentials, renewal_seconds))
     }
 
+    fn is_still_good(&self, old: &Certified, bearer: Bearer<'_>, signers: [&str; 2], tenant: &api::Tenant) -> bool {
+        let is_revoked = is_too_old(old, tenant) || tenant.revoked_serials.iter().any(|serial| old.has_serial(serial));
+        let is_signed = signers.iter().any(|signer| old.is_for(bearer, signer));
+        let lives = [self.life_seconds(), self.life_seconds().min(CERTIFICATE_SECONDS_MAX.cast_signed())];
+        let has_life = lives.contains(&(old.end_seconds() - old.begin_seconds()));
+        !is_revoked && is_signed && has_life && now_seconds() < old.renewal_seconds(self.life_seconds())
+    }
+
     async fn issue(&self, link: &mut CellLink, tenant: &str) -> Result<Certified, Problem> {
         let key = PrivateKey::generate()?;
         let request = api::IssueCredentialsRequest {
@@ -251,8 +275,13 @@ impl Destination<'_> {
             ttl_seconds: self.life_seconds().unsigned_abs(),
             admin: false,
         };
-        Ok(Certified::new(&link.client.issue_credentials(request).await?.into_inner().certificate_pem, key)?)
+        let issued = link.client.issue_credentials(request).await?.into_inner();
+        Ok(Certified::new(&issued.certificate_pem, key)?)
     }
+}
+
+fn is_too_old(certified: &Certified, tenant: &api::Tenant) -> bool {
+    certified.begin_seconds() * 1_000 < tenant.credentials_valid_from_ms
 }
 
 /// Returns the Secret's `ca.crt`. The cell's part is encoded anew, because a member of an earlier
@@ -272,7 +301,8 @@ fn cas_in(pem: &str) -> Vec<Vec<u8>> {
 
 /// Returns whether two files have the same CAs, and the same one first.
 fn is_same_trust(one: &str, other: &str) -> bool {
-    let (one, other) = (cas_in(one), cas_in(other));
+    let one = cas_in(one);
+    let other = cas_in(other);
     one.first() == other.first() && BTreeSet::from_iter(one) == BTreeSet::from_iter(other)
 }
 

@@ -38,7 +38,9 @@ pub(super) fn secret_names(object: &TenantObject) -> [String; 3] {
 impl DataStore {
     /// Returns `None` if the cluster has no such kind.
     pub(super) async fn read(scope: &TenantScope<'_>) -> Result<Option<Self>, Problem> {
-        let (object, Some(api)) = (&scope.object, data_stores(scope.operator).await?) else { return Ok(None) };
+        let Some(api) = data_stores(scope.operator).await? else { return Ok(None) };
+
+        let object = &scope.object;
         let given = object.spec.kamaji.as_ref().and_then(|offer| offer.data_store_name.clone());
         let name = given.unwrap_or_else(|| format!("{}-{}", object.namespace().unwrap_or_default(), object.name_any()));
         let own = api.get_opt(&name).await?.filter(|store| is_owned(store, object));
@@ -53,15 +55,18 @@ impl DataStore {
         ca_pem: &str,
         is_open: bool,
     ) -> Result<(), Problem> {
-        let (object, [ca_name, root_name, _]) = (&scope.object, secret_names(&scope.object));
+        let object = &scope.object;
+        let [ca_name, root_name, _] = secret_names(object);
+
         let urls = reach.stable_endpoints.iter();
         let mut endpoints: Vec<_> = urls.map(|url| url.trim_start_matches("https://").trim_end_matches('/')).collect();
         // Kamaji's planes run in this cluster, so an address for outside machines is not for them.
         // Planes that have that address already are not restarted to take it away.
         let is_in_use = self.own.as_ref().is_some_and(|own| own.data["spec"]["endpoints"] == json!(endpoints));
-        if let Some(service) = reach.service.as_deref().filter(|_| !is_in_use) {
+        if !is_in_use && let Some(service) = reach.service.as_deref() {
             endpoints = vec![service];
         }
+
         let tenant = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
         let wanted = json!({
             "apiVersion": API_VERSION,
@@ -82,6 +87,7 @@ impl DataStore {
                 },
             },
         });
+
         let found = match &self.own {
             Some(own) => Some(own.clone()),
             None => get_own(&self.api, &self.name, object).await?,
@@ -92,9 +98,9 @@ impl DataStore {
     /// Has Kamaji skip the planes until the next [`DataStore::write`].
     pub(super) async fn close(&self, scope: &TenantScope<'_>) -> Result<(), Problem> {
         let missing = entry(scope, MISSING_SECRET, "tls.crt");
-        let is_open =
-            |own: &&DynamicObject| own.data["spec"]["tlsConfig"]["clientCertificate"]["certificate"] != missing;
-        if let Some(own) = self.own.as_ref().filter(is_open) {
+        if let Some(own) = &self.own
+            && own.data["spec"]["tlsConfig"]["clientCertificate"]["certificate"] != missing
+        {
             let patch = json!({ "spec": { "tlsConfig": { "clientCertificate": { "certificate": missing } } } });
             merge(&self.api, own, patch).await?;
             scope.event("DataStoreClosed", &format!("Kamaji skips the planes of DataStore {}", self.name)).await;

@@ -36,17 +36,17 @@ impl TenantAccess {
     }
 
     fn entries<'a>(&self, keys: impl IntoIterator<Item = (&'a str, SecretContent)>) -> Result<Entries, Problem> {
-        let entry = |(key, content): (&str, SecretContent)| {
-            let text = match content {
-                SecretContent::Ca => self.ca_pem.clone(),
-                SecretContent::Certificate => self.certificate_pem.clone(),
-                SecretContent::Key => self.key_pem.clone(),
-                SecretContent::Endpoints => self.endpoints.join(","),
-                SecretContent::Address => self.address()?.to_string(),
-            };
-            Ok((key.to_string(), text))
-        };
-        keys.into_iter().map(entry).collect()
+        keys.into_iter().map(|(key, content)| Ok((key.to_string(), self.text_of(content)?))).collect()
+    }
+
+    fn text_of(&self, content: SecretContent) -> Result<String, Problem> {
+        Ok(match content {
+            SecretContent::Ca => self.ca_pem.clone(),
+            SecretContent::Certificate => self.certificate_pem.clone(),
+            SecretContent::Key => self.key_pem.clone(),
+            SecretContent::Endpoints => self.endpoints.join(","),
+            SecretContent::Address => self.address()?.to_string(),
+        })
     }
 
     /// Returns the three files, and a fourth with the host's settings for them.
@@ -60,7 +60,9 @@ impl TenantAccess {
     /// Returns the keys of each of the [`WantedSecret::names`].
     fn shaped(&self, wanted: &WantedSecret) -> Result<Vec<Entries>, Problem> {
         use SecretContent::{Address, Ca, Certificate, Key};
-        let ([ca, certificate, key], endpoints) = (self.paths(), &self.endpoints);
+        let [ca, certificate, key] = self.paths();
+        let endpoints = &self.endpoints;
+
         let entries = match wanted.form {
             None => self.entries(wanted.keys.iter().flatten().map(|(key, content)| (key.as_str(), *content)))?,
             // With a key beside the CA, Cluster API would take the etcd for its own.
@@ -117,14 +119,15 @@ impl TenantAccess {
 
     /// Returns the Secrets for one item of `credentials.secrets`.
     pub(super) fn secrets(&self, wanted: &WantedSecret) -> Result<Vec<Value>, Problem> {
-        let secret = |(name, entries): (String, Entries)| {
+        let mut secrets = Vec::new();
+        for (name, entries) in wanted.names().into_iter().zip(self.shaped(wanted)?) {
             let mut secret = secret_of(&name, OPAQUE, entries.iter().map(|(key, text)| (key.as_str(), text.as_str())));
             if wanted.form == Some(SecretForm::ClusterApi) {
                 secret["metadata"]["labels"]["cluster.x-k8s.io/cluster-name"] = json!(wanted.name);
             }
-            secret
-        };
-        Ok(wanted.names().into_iter().zip(self.shaped(wanted)?).map(secret).collect())
+            secrets.push(secret);
+        }
+        Ok(secrets)
     }
 }
 

@@ -51,11 +51,13 @@ pub(super) async fn offer(
     tenant: &api::Tenant,
     is_fenced: &mut bool,
 ) -> Result<Option<Problem>, Problem> {
-    let (operator, [.., fence_name]) = (scope.operator, secret_names(&scope.object));
+    let operator = scope.operator;
+    let [.., fence_name] = secret_names(&scope.object);
     let store = DataStore::read(scope).await?;
     let planes_before = scope.status.kamaji.clone().unwrap_or_default().planes;
     let tenant = &shut_out_leavers(scope, link, store.as_ref()).await?.unwrap_or_else(|| tenant.clone());
     let old_fence = get_own(&operator.own_api::<Secret>(), &fence_name, &scope.object).await?;
+
     let fate = match &store {
         Some(store) => plane_fate::follow(scope, link, tenant, &store.name).await?,
         None => PlaneFate::Usual,
@@ -70,14 +72,17 @@ pub(super) async fn offer(
     let status = scope.status.kamaji.get_or_insert_default();
     let mut setups = Vec::new();
     // A second plane must not shut out the one that runs, nor let in one that is shut out.
-    for title in status.planes.keys().filter(|_| status.planes.len() == 1 || old_fence.is_some()) {
-        setups.extend(setup_of(operator, title).await?);
+    if status.planes.len() == 1 || old_fence.is_some() {
+        for title in status.planes.keys() {
+            setups.extend(setup_of(operator, title).await?);
+        }
     }
     let plane = setups.into_iter().min_by_key(|plane| status.data_store_schema.as_ref() == Some(&plane.schema));
     let is_stranger = plane.as_ref().is_some_and(|plane| {
         planes_before.get(&plane.title) != Some(&plane.uid)
             && status.data_store_schema.as_ref().is_some_and(|schema| *schema != plane.schema)
     });
+
     // What a dying plane has written after the erasure is no data.
     let checked = if is_erased {
         Ok(None)
@@ -96,13 +101,17 @@ pub(super) async fn offer(
     if old_fence.is_some() {
         delete_stand_in(link, &scope.object).await?;
     }
+
     let trusted = fence.as_ref().unwrap_or(&ca);
     trust(link, tenant, trusted).await?;
     *is_fenced = fence.is_some();
     let ca_pem = write_root(scope, link, reach, tenant, (&ca, trusted)).await?;
-    if let Some(old) = old_fence.filter(|_| fence.is_none()) {
+    if fence.is_none()
+        && let Some(old) = old_fence
+    {
         delete(&operator.own_api(), &old).await?;
     }
+
     // Kamaji comes first, because the namespace can make its own Secrets fail.
     let missing = Problem::new(Reason::KamajiNotFound, "the cluster has no kind DataStore: install Kamaji");
     let offered = async {
@@ -113,7 +122,9 @@ pub(super) async fn offer(
     };
     let offered = offered.await.inspect(|name| scope.status.data_store_name = Some(name.clone()));
     credentials::write(scope, link, reach, tenant, Some(&ca)).await?;
-    let (name, misfit) = (offered?, checked?);
+
+    let name = offered?;
+    let misfit = checked?;
     if of_fate.is_some() {
         return Ok(of_fate);
     }
@@ -123,6 +134,7 @@ pub(super) async fn offer(
         let message = format!("{} can read each other's data: give each a Tenant", users.join(" and "));
         return Ok(Some(Problem::new(Reason::DataStoreShared, message)));
     }
+
     let overridden = overriding(operator, &name).await?.map(|plane| {
         let why = "Kamaji has one certificate for all stores of a plane, and that opens one tenant";
         Problem::new(Reason::DataStoreOverridden, format!("{why}: remove dataStoreOverrides from {plane}"))
@@ -144,7 +156,8 @@ async fn shut_out_leavers(
         return Ok(None);
     }
 
-    let (mut users, mut status) = (BTreeMap::new(), scope.status.kamaji.clone().unwrap_or_default());
+    let mut status = scope.status.kamaji.clone().unwrap_or_default();
+    let mut users = BTreeMap::new();
     for title in users_of(store) {
         // The DataStore names a deleted plane for a moment longer.
         let uid = setup_of(scope.operator, title).await?.map(|plane| plane.uid);
@@ -166,8 +179,11 @@ async fn shut_out_leavers(
         revoked = link.client.revoke_credentials(request).await?.into_inner().tenant;
         scope.event("Revoked", &format!("revoked all certificates, because {leaver} has left the DataStore")).await;
     }
+
     if status.planes != users || status.leaving_time != leaving_time {
-        (status.planes, status.leaving_time, status.read_timeline) = (users, leaving_time, None);
+        status.planes = users;
+        status.leaving_time = leaving_time;
+        status.read_timeline = None;
         scope.status.kamaji = Some(status);
         scope.save().await?;
     }
@@ -213,26 +229,27 @@ async fn write_root(
     tenant: &api::Tenant,
     (own_ca, signer): (&Certified, &Certified),
 ) -> Result<String, Problem> {
-    let ([_, name, _], wanted) = (secret_names(&scope.object), &WantedCredentials::default());
+    let [_, name, _] = secret_names(&scope.object);
+    let wanted = &WantedCredentials::default();
     let root =
         Destination { secrets: scope.operator.own_api(), name, wanted, own_ca: Some(own_ca), of_kamaji: Some(signer) };
-    Ok(root.fill(scope, link, reach, tenant).await?.0.ca_pem)
+    let (access, _) = root.fill(scope, link, reach, tenant).await?;
+    Ok(access.ca_pem)
 }
 
 /// Returns the CA with which Kamaji signs. `trusted_pem` is what the tenant trusts now.
 async fn own_ca(scope: &TenantScope<'_>, trusted_pem: &str) -> Result<Certified, Problem> {
-    let (name, [secret, ..]) = (scope.object.name_in_cell(), secret_names(&scope.object));
+    let name = scope.object.name_in_cell();
+    let [secret, ..] = secret_names(&scope.object);
     let found = get_own(&scope.operator.own_api::<Secret>(), &secret, &scope.object).await?;
+    // The planes of an adopted tenant went with its former DataStore.
+    let is_newly_adopted = scope.status.adopted == Some(true) && scope.status.data_store_name.is_none();
+
     let key = match found.as_ref().map(certified_in).transpose()? {
         Some(ca) if now_seconds() < ca.renewal_seconds(i64::MAX) => return Ok(ca),
         // With the same key the plane's certificate counts until Kamaji has signed another.
         Some(ca) => ca.key,
-        // The planes of an adopted tenant went with its former DataStore.
-        None if trusted_pem.is_empty()
-            || (scope.status.adopted == Some(true) && scope.status.data_store_name.is_none()) =>
-        {
-            tokio::task::block_in_place(PrivateKey::generate_rsa)?
-        }
+        None if trusted_pem.is_empty() || is_newly_adopted => tokio::task::block_in_place(PrivateKey::generate_rsa)?,
         None => {
             let message = format!(
                 "the tenant's CA is gone: restore the Secret {secret}, or shut its clients out with tenurectl tenant \
@@ -241,6 +258,7 @@ async fn own_ca(scope: &TenantScope<'_>, trusted_pem: &str) -> Result<Certified,
             return Err(Problem::new(Reason::SecretNotFound, message));
         }
     };
+
     let ca = Certified::new_ca(&[("OU", TENANT_CA_UNIT), ("CN", &name)], key, now_seconds())?;
     save(scope, found, &secret, ca).await
 }
@@ -258,7 +276,8 @@ async fn fence(scope: &TenantScope<'_>, found: Option<&Secret>) -> Result<Certif
 
 async fn save(scope: &TenantScope<'_>, found: Option<Secret>, name: &str, ca: Certified) -> Result<Certified, Problem> {
     let wanted = tls_secret(name, &[("tls.crt", &ca.pem), ("tls.key", &ca.key.pem()?)]);
-    apply(&scope.operator.own_api(), found, wanted, &scope.object).await.map(|_| ca)
+    apply(&scope.operator.own_api(), found, wanted, &scope.object).await?;
+    Ok(ca)
 }
 
 /// Keeps Kamaji from waiting for a tenant that cannot be served.
@@ -271,6 +290,7 @@ pub(super) async fn spare_waiting(
     if scope.status.data_store_name.is_none() || !(is_down || why.reason == Reason::Lost) {
         return Ok(());
     }
+
     match DataStore::read(scope).await? {
         Some(store) if is_down => store.close(scope).await,
         Some(store) => stand_in(scope, survey, &store).await,
@@ -281,9 +301,13 @@ pub(super) async fn spare_waiting(
 /// Leads Kamaji to an empty tenant in place of a lost one. The control plane cannot open that,
 /// because its certificate names the lost one.
 async fn stand_in(scope: &TenantScope<'_>, survey: &TenantSurvey, store: &DataStore) -> Result<(), Problem> {
-    let ((mut link, _), object) = (survey.answer(&scope.home())?, &scope.object);
+    let (mut link, _) = survey.answer(&scope.home())?;
+    let object = &scope.object;
     let found = get_own(&scope.operator.own_api::<Secret>(), &secret_names(object)[2], object).await?;
-    let (ca, fence, name) = (own_ca(scope, "").await?, fence(scope, found.as_ref()).await?, stand_in_name(object));
+    let ca = own_ca(scope, "").await?;
+    let fence = fence(scope, found.as_ref()).await?;
+
+    let name = stand_in_name(object);
     let labels = [(STAND_IN_LABEL.to_string(), object.name_in_cell())].into();
     let request = api::CreateTenantRequest { name: name.clone(), limits: None, labels };
     let tenant = link.client.create_tenant(request).await?.into_inner().tenant.unwrap_or_default();
@@ -291,6 +315,7 @@ async fn stand_in(scope: &TenantScope<'_>, survey: &TenantSurvey, store: &DataSt
     if tenant.state() != api::State::ReadOnly {
         link.client.set_tenant_state(api::SetTenantStateRequest { name, state: api::State::ReadOnly.into() }).await?;
     }
+
     trust(&mut link, &tenant, &fence).await?;
     let reach = CellReach::of(scope, &link).await?;
     let ca_pem = write_root(scope, &mut link, &reach, &tenant, (&ca, &fence)).await?;
@@ -312,23 +337,28 @@ pub(super) async fn compact(
     tenant: &api::Tenant,
 ) -> Result<(), Problem> {
     let api::Usage { revision, mut compact_revision, .. } = tenant.usage.clone().unwrap_or_default();
-    let (seconds, status) =
-        (scope.object.spec.kamaji.as_ref().map_or(0, |offer| offer.history_seconds), &mut scope.status);
+    let seconds = scope.object.spec.kamaji.as_ref().map_or(0, |offer| offer.history_seconds);
+    let status = &mut scope.status;
     let is_done_by_cell = link.features().compacts_by_label && tenant.labels.contains_key(HISTORY_LABEL);
     let is_wanted = seconds > 0 && !is_done_by_cell && !tenant.labels.contains_key(ERASED_LABEL);
+    if !is_wanted {
+        status.next_compaction = None;
+        return Ok(());
+    }
+
     // A restore may have taken the tenant back.
-    if let Some(next) = status.next_compaction.as_ref().filter(|next| is_wanted && next.revision <= revision) {
+    if let Some(next) = status.next_compaction.as_ref().filter(|next| next.revision <= revision) {
         if now_seconds() < next.seen_time.0.as_second() + i64::from(seconds) {
             return Ok(());
         }
-        link.client
-            .compact_tenant(api::CompactTenantRequest { name: tenant.name.clone(), revision: next.revision })
-            .await?;
+        let request = api::CompactTenantRequest { name: tenant.name.clone(), revision: next.revision };
+        link.client.compact_tenant(request).await?;
         compact_revision = next.revision;
     }
+
     let has_history = revision > compact_revision.max(1);
     status.next_compaction =
-        (is_wanted && has_history).then(|| SeenRevision { revision, seen_time: time_of(now_seconds()) });
+        if has_history { Some(SeenRevision { revision, seen_time: time_of(now_seconds()) }) } else { None };
     Ok(())
 }
 
@@ -338,17 +368,17 @@ pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem>
     if scope.object.spec.kamaji.is_none() || scope.status.cell.is_none() {
         return Ok(());
     }
+
     let mut link = operator.link(&scope.home()).await.ok();
     if let Some(store) = DataStore::read(scope).await?
         && let DataStore { api, name, own: Some(own) } = &store
     {
         let listed = users_of(own).first().map(ToString::to_string);
         if let Some(user) = listed.or(overriding(operator, name).await?).or(arriving(operator, name).await?) {
-            return Err(Problem::new(
-                Reason::DataStoreInUse,
-                format!("the TenantControlPlane {user} uses the tenant: delete it first"),
-            ));
+            let message = format!("the TenantControlPlane {user} uses the tenant: delete it first");
+            return Err(Problem::new(Reason::DataStoreInUse, message));
         }
+
         // A plane that has migrated away leaves its keys, and `Keep` leaves those too.
         if let Some(link) = &mut link
             && let Some(tenant) = link.tenant(&scope.object.name_in_cell()).await?
@@ -362,11 +392,13 @@ pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem>
                 return Err(Problem::new(Reason::DataStoreInUse, message));
             }
         }
+
         delete(api, own).await?;
         if api.get_opt(name).await?.is_some() {
             return Err(Problem::new(Reason::Deleting, format!("the DataStore {name} waits for its finalizers")));
         }
     }
+
     let object = &scope.object;
     if let Some(link) = &mut link {
         delete_stand_in(link, object).await?;

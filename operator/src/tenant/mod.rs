@@ -81,12 +81,16 @@ async fn report_unreadable(
             "the spec cannot be read: {error}: correct that value; a source cannot change, so create the Tenant again for that"
         ),
     );
-    let (kind, name) = (ApiResource::erase::<TenantObject>(&()), seen.name_any());
+
+    let kind = ApiResource::erase::<TenantObject>(&());
+    let name = seen.name_any();
     let namespace = seen.namespace().unwrap_or_default();
     let objects = Api::<Object<Value, TenantObjectStatus>>::namespaced_with(operator.client.clone(), &namespace, &kind);
     let Object { metadata, status, .. } = objects.get(&name).await?;
+
     let mut status = status.unwrap_or_default();
     operator.conclude(seen, (&mut status.conditions, &mut status.observed_generation), Err(&problem), None).await;
+
     // The status is applied whole and by its usual manager, so that the next one can end Stalled.
     let metadata = json!({ "resourceVersion": metadata.resource_version });
     let mut patch =
@@ -109,11 +113,13 @@ pub(crate) async fn reconcile(
         Ok(Some(object)) => object,
         Err(error) => return Err(error.into()),
     };
+
     let is_deleted = object.metadata.deletion_timestamp.is_some();
     if is_deleted && !has_finalizer(&object) {
         return Ok(Duration::MAX);
     }
     set_finalizer(&objects, &mut object, true).await?;
+
     let scope = &mut TenantScope { operator: &operator, status: suspension::first_status(&object), object };
     scope.status.operation = None;
 
@@ -127,10 +133,13 @@ pub(crate) async fn reconcile(
         Ok(Reconciled::Served(pending)) => (Ok(()), pending),
         Err(problem) => (Err(problem), None),
     };
-    let (state, status) = (format!("{:?}", scope.object.spec.state), &mut scope.status);
+
+    let state = format!("{:?}", scope.object.spec.state);
+    let status = &mut scope.status;
     let conditions = (&mut status.conditions, &mut status.observed_generation);
     operator.conclude(&scope.object, conditions, ready.as_ref().map(|()| state.as_str()), pending.as_ref()).await;
     scope.save().await?;
+
     match (scope.status.operation.as_ref().filter(|job| job.phase != FAILED), ready, pending) {
         // A job says when it begins.
         (Some(job), ..) if job.phase == QUEUED => Ok(Duration::MAX),
@@ -151,6 +160,7 @@ async fn end(scope: &mut TenantScope<'_>) -> Result<Reconciled, Problem> {
         Ok(()) => advance(scope, Some(policy)).await,
         Err(problem) => Err(problem),
     };
+
     let kept_up = match &ended {
         Ok(_) => Ok(()),
         // Kamaji has to get in.
@@ -181,7 +191,8 @@ async fn deletion_policy(operator: &Operator, object: &TenantObject) -> Result<D
 
 /// Takes the plan's steps, until one of them leaves nothing to do for now.
 async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) -> Result<Reconciled, Problem> {
-    let (operator, mut turn) = (scope.operator, None);
+    let operator = scope.operator;
+    let mut turn = None;
     let mut survey = TenantSurvey::of_home(operator, &scope.object).await;
     for _ in 0..STEPS_MAX {
         survey.facts.deletion = deletion;
@@ -209,12 +220,9 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
             TenantStep::Bind { cell, name, moving_to } => scope.bind(&survey, cell, name, moving_to).await?,
             TenantStep::Announce(to) => {
                 if let Some(unfit) = scope.announce(&survey, &to).await? {
-                    survey
-                        .facts
-                        .cells
-                        .iter_mut()
-                        .filter(|cell| cell.name == to)
-                        .for_each(|cell| cell.refusal = Some(unfit.clone()));
+                    for cell in survey.facts.cells.iter_mut().filter(|cell| cell.name == to) {
+                        cell.refusal = Some(unfit.clone());
+                    }
                     continue;
                 }
             }
@@ -223,6 +231,7 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
                 if survey.facts.has_all_cells {
                     scope.status.former_cells = survey.former_cells(&scope.status, &scope.home());
                 }
+
                 // A drain without a place is no fault of the tenant, nor is a target that is down.
                 let is_named = scope.object.spec.cell.is_some();
                 let is_blocked = work
@@ -235,11 +244,15 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
                         work.err()
                     }
                 };
+
                 if pending.as_ref().is_none_or(|problem| problem.reason != Reason::Outdated) {
                     drop(turn);
                     let annotated = scope.annotate().await;
                     upkeep::keep_up(scope, &survey).await.and(annotated)?;
-                    return pending.clone().filter(|_| is_blocked).map_or(Ok(Reconciled::Served(pending)), Err);
+                    return match pending {
+                        Some(problem) if is_blocked => Err(problem),
+                        pending => Ok(Reconciled::Served(pending)),
+                    };
                 }
             }
             TenantStep::Delete => {

@@ -169,37 +169,23 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     let found: Vec<_> = found.filter(|(_, held)| is_meant(held)).collect();
     let with =
         |is_wanted: fn(&Residence) -> bool| found.iter().copied().filter(move |(_, held)| is_wanted(&held.residence));
+
     let is_certain = facts.claim.is_some() && with(Residence::is_served).next().is_some();
     let is_restored = facts.claim.is_some() || facts.earlier_secret.is_some();
     // Beside the tenant that the annotation names there can only be a twin.
-    let is_likely = |cell: &CellFacts| match is_certain {
-        true => Some(&cell.name) == facts.wanted.as_ref(),
-        false => cell.is_selected || cell.is_new || is_restored,
+    let is_likely = |cell: &CellFacts| {
+        if is_certain {
+            Some(&cell.name) == facts.wanted.as_ref()
+        } else {
+            cell.is_selected || cell.is_new || is_restored
+        }
     };
     if let Some(failure) = facts.failure(|cell| cell.had_namesake.unwrap_or(is_likely(cell))) {
         return Err(Problem::new(failure.reason, failure.message + "; it may have this Tenant's data"));
     }
 
+    let Some((_, first)) = found.first() else { return place_unless_lost(facts) };
     let names = Vec::from_iter(found.iter().map(|(_, held)| held.name.as_str()).collect::<BTreeSet<_>>());
-    let Some((_, first)) = found.first() else {
-        let lost =
-            |what: String| Err(Problem::new(Reason::Lost, format!("no Cell has the data of {what} to begin anew")));
-        return match (&facts.claim, &facts.earlier_secret, &facts.deleted_cell) {
-            (Some(claim), ..) => lost(format!("{claim} for this Tenant: add its Cell, or remove {NAME_ANNOTATION}")),
-            (None, Some(secret), _) => lost(format!("the Secret {secret}: add its Cell, or delete the Secret")),
-            (None, None, Some(cell)) => lost(format!(
-                "this Tenant, which Cell {cell} kept: create that Cell again, or remove the Tenant from the ConfigMap \
-                 {KEPT_MAP} of the operator"
-            )),
-            (None, None, None) => match facts.cells.iter().find(|cell| cell.is_incomplete) {
-                None => place(facts),
-                Some(CellFacts { name, .. }) => lost(format!(
-                    "this Tenant, and the backup of Cell {name} may: restore it, or remove that Cell's annotation \
-                     {INCOMPLETE_ANNOTATION}"
-                )),
-            },
-        };
-    };
     let has_other_source = facts.source_hash.is_some() && first.source_hash != facts.source_hash;
     if facts.claim.is_none() && (names.len() > 1 || has_other_source) {
         let message = format!(
@@ -209,11 +195,34 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
         );
         return Err(Problem::new(Reason::Ambiguous, message));
     }
+
     let awaited = with(Residence::is_arriving).next().map(|(cell, _)| cell.name.clone());
     let served = one_of(facts, with(Residence::is_served).map(|(cell, _)| cell).collect())?;
-    let left = with(Residence::has_left).next().filter(|_| awaited.is_some()).map(|(cell, _)| cell);
+    let left = if awaited.is_some() { with(Residence::has_left).next().map(|(cell, _)| cell) } else { None };
     let cell = served.or(left).ok_or_else(|| unknown_home(&first.name))?;
     Ok(TenantStep::Bind { cell: cell.name.clone(), name: first.name.clone(), moving_to: awaited })
+}
+
+/// Places an object whose data no cell has, unless something shows that it may have had data.
+fn place_unless_lost(facts: &TenantFacts) -> Result<TenantStep, Problem> {
+    let what = if let Some(claim) = &facts.claim {
+        format!("{claim} for this Tenant: add its Cell, or remove {NAME_ANNOTATION}")
+    } else if let Some(secret) = &facts.earlier_secret {
+        format!("the Secret {secret}: add its Cell, or delete the Secret")
+    } else if let Some(cell) = &facts.deleted_cell {
+        format!(
+            "this Tenant, which Cell {cell} kept: create that Cell again, or remove the Tenant from the ConfigMap \
+             {KEPT_MAP} of the operator"
+        )
+    } else if let Some(CellFacts { name, .. }) = facts.cells.iter().find(|cell| cell.is_incomplete) {
+        format!(
+            "this Tenant, and the backup of Cell {name} may: restore it, or remove that Cell's annotation \
+             {INCOMPLETE_ANNOTATION}"
+        )
+    } else {
+        return place(facts);
+    };
+    Err(Problem::new(Reason::Lost, format!("no Cell has the data of {what} to begin anew")))
 }
 
 /// Decides for an object whose data no cell has.
@@ -222,16 +231,15 @@ fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     if facts.cell(&cell).is_some_and(|cell| cell.begins_empty) {
         return Ok(TenantStep::Place(cell));
     }
+
     let is_meant = |state: &&KnownState| Some(&state.stay.name) != facts.source_name.as_ref();
     let Some(KnownState { folder, stay, .. }) = facts.unserved.states.iter().find(is_meant) else {
-        return facts.unserved.unread.as_ref().map_or(Ok(TenantStep::Place(cell)), |why| {
-            let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
-            Err(Problem::new(
-                Reason::BackupUnread,
-                format!("a backup's store may have this Tenant's data: {remedy}; {why}"),
-            ))
-        });
+        let Some(why) = &facts.unserved.unread else { return Ok(TenantStep::Place(cell)) };
+        let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
+        let message = format!("a backup's store may have this Tenant's data: {remedy}; {why}");
+        return Err(Problem::new(Reason::BackupUnread, message));
     };
+
     let message = format!(
         "no Cell serves this Tenant's data, which the backup's folder {folder} has as {name} until {until}: add or \
          restore the Cell of that folder, run tenurectl tenant undelete {name} --cell {cell}, or give the Tenant \
@@ -270,13 +278,11 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
     for cell in facts.cells.iter().filter(is_other) {
         let is_begun = Some(&cell.name) == facts.moving_to.as_ref();
         let old = leaving.filter(|home| home.is_old || cell.is_old).map(|home| {
-            Problem::new(
-                Reason::NotMoved,
-                format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name),
-            )
+            let message = format!("Cell {} or {} has a member of 0.1.0: upgrade it", home.name, cell.name);
+            Problem::new(Reason::NotMoved, message)
         });
         // A move that has begun is counted in the load. If its cell is down, it takes another.
-        let passing = [&cell.failure, &cell.fullness].into_iter().flatten().find(|_| !is_begun);
+        let passing = if is_begun { None } else { cell.failure.as_ref().or(cell.fullness.as_ref()) };
         match passing.or(cell.refusal.as_ref()).cloned().or(old) {
             Some(problem) => closed.push(problem),
             None if is_begun && cell.failure.is_none() => return Ok(cell.name.clone()),
@@ -284,8 +290,10 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
             None => open.push(cell),
         }
     }
+
     let open = with_backup_if_any(open, |cell| cell.lacks_backup);
-    match (least_loaded(open, Order::FewestTenants, |cell| cell.load).or(begun), &facts.wanted, &closed[..]) {
+    let best = least_loaded(open, Order::FewestTenants, |cell| cell.load).or(begun);
+    match (best, &facts.wanted, &closed[..]) {
         (Some(cell), ..) => Ok(cell.name.clone()),
         (None, Some(_), [only]) => Err(only.clone()),
         (None, Some(name), _) => Err(Problem::new(Reason::CellNotFound, format!("there is no Cell {name}: create it"))),
@@ -300,11 +308,12 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
 fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
     let should_leave = facts.wanted.as_ref().map_or(home.drains, |wanted| *wanted != home.name);
     let copies = || facts.moving_to.iter().chain(&facts.abandoned);
-    if !facts.has_all_cells
-        && (should_leave || copies().next().is_some() || facts.is_unsettled || facts.is_elsewhere_too)
-    {
+    let concerns_other_cells =
+        should_leave || copies().next().is_some() || facts.is_unsettled || facts.is_elsewhere_too;
+    if concerns_other_cells && !facts.has_all_cells {
         return TenantStep::AskAllCells;
     }
+
     if let Some(twin) = facts.cells.iter().find(|cell| cell.name != home.name && cell.has(Residence::is_served)) {
         // A move that has ended since the first cell answered looks the same.
         if facts.wanted.as_ref().or(facts.moving_to.as_ref()) != Some(&twin.name) {
@@ -313,21 +322,8 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
         let moving_to = facts.moving_to.clone().filter(|to| *to != twin.name);
         return TenantStep::Bind { cell: twin.name.clone(), name: facts.name.clone().unwrap_or_default(), moving_to };
     }
-    let forbidding =
-        facts.wanted.as_deref().and_then(|wanted| facts.cell(wanted)).and_then(|to| {
-            [(home, home.drains), (to, false)].into_iter().find(|(cell, may)| !cell.allows_moves && !may)
-        });
-    let goal = should_leave.then(|| match forbidding {
-        None => choose(facts, Some(home)),
-        Some((cell, _)) => {
-            let (name, to) = (facts.name.clone().unwrap_or_default(), facts.wanted.clone().unwrap_or_default());
-            let message = format!(
-                "Cell {} has the tenant: set allowMoves in Cell {}, or run tenurectl tenant move {name} --to-cell {to}",
-                home.name, cell.name
-            );
-            Err(Problem::new(Reason::NotMoved, message))
-        }
-    });
+
+    let goal = if should_leave { Some(goal_of_move(facts, home)) } else { None };
     // A cell that is down keeps its copy for now. One without a `Cell` keeps it for good.
     let is_down = |cell: &&String| facts.cell(cell).is_some_and(|cell| cell.failure.is_some());
     let cancelled = Vec::from_iter(copies().filter(|cell| !is_down(cell)).cloned());
@@ -342,10 +338,28 @@ fn serve(facts: &TenantFacts, home: &CellFacts) -> TenantStep {
     }
 }
 
+/// Returns the cell for a tenant that should leave its `home`.
+fn goal_of_move(facts: &TenantFacts, home: &CellFacts) -> Result<String, Problem> {
+    let forbidding = match facts.wanted.as_deref().and_then(|wanted| facts.cell(wanted)) {
+        Some(_) if !home.allows_moves && !home.drains => home,
+        Some(to) if !to.allows_moves => to,
+        Some(_) | None => return choose(facts, Some(home)),
+    };
+
+    let name = facts.name.clone().unwrap_or_default();
+    let to = facts.wanted.clone().unwrap_or_default();
+    let message = format!(
+        "Cell {} has the tenant: set allowMoves in Cell {}, or run tenurectl tenant move {name} --to-cell {to}",
+        home.name, forbidding.name
+    );
+    Err(Problem::new(Reason::NotMoved, message))
+}
+
 fn delete(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     if let [one, other, ..] = Vec::from_iter(facts.cells.iter().filter(|cell| cell.has(Residence::is_served)))[..] {
         return Err(twins(one, other));
     }
+
     // Such a cell may have a copy of the data.
     let is_needed = |cell: &CellFacts| {
         facts.cell.iter().chain(&facts.moving_to).chain(&facts.abandoned).any(|name| *name == cell.name)
@@ -358,7 +372,8 @@ fn delete(facts: &TenantFacts) -> Result<TenantStep, Problem> {
 fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> {
     let name = facts.name.clone().unwrap_or_default();
     let is_named =
-        |cell: &CellFacts| [&facts.wanted, &facts.moving_to].into_iter().flatten().any(|of| *of == cell.name);
+        |cell: &CellFacts| facts.wanted.as_ref() == Some(&cell.name) || facts.moving_to.as_ref() == Some(&cell.name);
+
     // A cell that is down may still have the tenant, and another one an older copy.
     let served =
         facts.cells.iter().filter(|cell| cell.has(Residence::is_served) && (home.failure.is_none() || is_named(cell)));
@@ -373,16 +388,23 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
         let name = cell.held.first().map_or(name, |held| held.name.clone());
         return Ok(TenantStep::Bind { cell: cell.name.clone(), name, moving_to });
     }
+
     if home.failure.is_some() || !home.held.is_empty() {
+        if let Some(failure) = home.failure.clone().or(facts.failure(|_| true)) {
+            return Err(failure);
+        }
         let is_arriving = facts.cells.iter().any(|cell| cell.has(Residence::is_arriving));
-        let step = is_arriving.then_some(TenantStep::Complete).ok_or_else(|| unknown_home(&name));
-        return home.failure.clone().or(facts.failure(|_| true)).map_or(step, Err);
+        return if is_arriving { Ok(TenantStep::Complete) } else { Err(unknown_home(&name)) };
     }
+
     // It may have been restored there.
     if let Some(failure) = facts.failure(|cell| cell.had_namesake != Some(false)) {
         return Err(failure);
     }
+    if facts.deletion.is_some() {
+        return delete(facts);
+    }
     let message =
         format!("Cell {} has no tenant {name} any more: undelete, restore or create it with tenurectl", home.name);
-    facts.deletion.map_or(Err(Problem::new(Reason::Lost, message)), |_| delete(facts))
+    Err(Problem::new(Reason::Lost, message))
 }

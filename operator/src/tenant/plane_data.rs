@@ -44,17 +44,24 @@ pub(super) async fn check(
     if has_keys && status.read_timeline == timeline && plane.is_none_or(is_as_shown) {
         return Ok(None);
     }
+
     let stored = if has_keys { stored_planes(link, &tenant.name).await? } else { Vec::new() };
     let other = stored.iter().find(|stored| plane.is_none_or(|plane| plane.schema != stored.prefix));
     let shown = other.or(stored.first());
     status.data_store_schema = shown.map(|shown| shown.prefix.clone());
     status.data_store_username = shown.and_then(|shown| user_of(shown, plane)).cloned();
+
     let mut found = plane.and_then(|plane| misfit(plane, &stored));
-    if let Some(plane) = plane.filter(|_| was_shut_out && found.is_none()) {
+    if was_shut_out
+        && found.is_none()
+        && let Some(plane) = plane
+    {
         found = stale_pod(operator, plane).await?;
     }
+
     // The cell reads all keys for an answer, so a plain one is kept.
-    status.read_timeline = timeline.filter(|_| stored.len() == 1 && found.is_none());
+    let is_plain = stored.len() == 1 && found.is_none();
+    status.read_timeline = if is_plain { timeline } else { None };
     Ok(found)
 }
 
@@ -82,26 +89,26 @@ fn restart(plane: &PlaneSetup) -> String {
 
 /// Keeps a plane shut out that is corrected, while one of its pods would still begin empty.
 async fn stale_pod(operator: &Operator, plane: &PlaneSetup) -> Result<Option<Misfit>, Problem> {
-    let is_stale = |pod: &&Pod| {
-        let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        let mut args = containers.flat_map(|container| container.args.iter().flatten());
-        args.any(|arg| arg.strip_prefix("--etcd-prefix=/").is_some_and(|prefix| prefix != plane.schema))
-    };
-    Ok(pods_of(operator, &plane.title).await?.iter().find(is_stale).map(|pod| {
-        let why = format!(
-            "the control plane {} is shut out while its pod {} has the old prefix",
-            plane.title,
-            pod.name_any()
-        );
-        let problem = Problem::new(Reason::PlaneMissesData, format!("{why}: if that lasts, run {}", restart(plane)));
-        Misfit { problem, would_begin_empty: true }
-    }))
+    let pods = pods_of(operator, &plane.title).await?;
+    let Some(pod) = pods.iter().find(|pod| has_other_prefix(pod, &plane.schema)) else { return Ok(None) };
+
+    let why =
+        format!("the control plane {} is shut out while its pod {} has the old prefix", plane.title, pod.name_any());
+    let problem = Problem::new(Reason::PlaneMissesData, format!("{why}: if that lasts, run {}", restart(plane)));
+    Ok(Some(Misfit { problem, would_begin_empty: true }))
+}
+
+fn has_other_prefix(pod: &Pod, schema: &str) -> bool {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut args = containers.flat_map(|container| container.args.iter().flatten());
+    args.any(|arg| arg.strip_prefix("--etcd-prefix=/").is_some_and(|prefix| prefix != schema))
 }
 
 fn misfit(plane: &PlaneSetup, stored: &[StoredPlane]) -> Option<Misfit> {
     let PlaneSetup { title, schema, .. } = plane;
     let own = stored.iter().find(|stored| stored.prefix == *schema);
     let folder = |prefix: &str| shell_word(&format!("/{prefix}/"));
+
     let message = match (own, stored.iter().find(|stored| stored.prefix != *schema)) {
         (None, Some(data)) => format!(
             "the control plane {title} is shut out, because it would begin empty beside {} keys under {}: to begin \
@@ -120,9 +127,10 @@ fn misfit(plane: &PlaneSetup, stored: &[StoredPlane]) -> Option<Misfit> {
             other = folder(&data.prefix),
         ),
         (Some(own @ StoredPlane { users: Some(users), .. }), None) if !users.contains(&plane.user) => {
-            let remedy = match users.is_empty() {
-                true => format!("etcdctl role delete {} with the Tenant's Secret", shell_word(schema)),
-                false => switch_to(own, plane),
+            let remedy = if users.is_empty() {
+                format!("etcdctl role delete {} with the Tenant's Secret", shell_word(schema))
+            } else {
+                switch_to(own, plane)
             };
             format!(
                 "Kamaji cannot start the control plane {title}, because its user lacks the role of its keys: run {remedy}"

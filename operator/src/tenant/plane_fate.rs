@@ -328,7 +328,8 @@ fn question(
     revision: i64,
     failure: Option<Problem>,
 ) -> String {
-    let (namespace, name) = (scope.object.namespace().unwrap_or_default(), scope.object.name_any());
+    let namespace = scope.object.namespace().unwrap_or_default();
+    let name = scope.object.name_any();
     let choose = |action: ErasureAction| {
         let choice = AfterErasure { action, revision: number_of(record, revision) };
         let patch = json!({ "spec": { "kamaji": { "afterErasure": choice } } }).to_string();

@@ -56,9 +56,9 @@ impl PlaneRecord {
             title: title.to_string(),
             uid: uid.to_string(),
             schema: witness.strip_prefix('/')?.strip_suffix(WITNESS_SUFFIX)?.to_string(),
-            birth: (birth > 0).then_some(birth),
+            birth: if birth > 0 { Some(birth) } else { None },
             since: since.parse().ok()?,
-            identity: (identity != NO_IDENTITY).then(|| identity.to_string()),
+            identity: if identity == NO_IDENTITY { None } else { Some(identity.to_string()) },
         })
     }
 
@@ -86,7 +86,7 @@ fn witness_of(schema: &str) -> String {
 
 async fn birth_of(link: &mut CellLink, tenant: &api::Tenant, schema: &str) -> Result<Option<i64>, Problem> {
     let birth = stored_keys::read(link, tenant, &witness_of(schema)).await?.create_revision;
-    Ok((birth > 0).then_some(birth))
+    Ok(if birth > 0 { Some(birth) } else { None })
 }
 
 /// Returns a hash of the public keys that make a plane the same cluster. `None`: one is missing.

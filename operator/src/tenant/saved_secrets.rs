@@ -74,6 +74,7 @@ pub(super) async fn put_back(
     if scope.object.spec.save_secrets.is_none() {
         return Ok(());
     }
+
     let stored = stored_keys::read(link, tenant, RECORD_KEY).await?;
     let saved =
         if stored.revision > 0 { open(scope, &keys(scope).await?, stored)?.secrets } else { SavedSecrets::new() };
@@ -107,13 +108,9 @@ pub(super) async fn save(scope: &mut TenantScope<'_>, link: &mut CellLink, tenan
             let message = "a backup of the tenant lacks the control plane's CA and its key for tokens. \
                            Without those no node or kubeconfig reaches a restored cluster: set spec.saveSecrets, or \
                            back them up yourself";
-            return set_condition(
-                &scope.object,
-                &mut scope.status.conditions,
-                (SECRETS_SAVED, false),
-                "NotWanted",
-                message,
-            );
+            let conditions = &mut scope.status.conditions;
+            set_condition(&scope.object, conditions, (SECRETS_SAVED, false), "NotWanted", message);
+            return;
         }
     };
 
@@ -190,7 +187,9 @@ async fn names_of_planes(scope: &TenantScope<'_>, tenant: &api::Tenant) -> Resul
             );
             return Err(Problem::new(Reason::SecretsUnsaved, message));
         }
-        names.extend(setup_of(scope.operator, title).await?.into_iter().flat_map(|plane| plane.secrets));
+        if let Some(plane) = setup_of(scope.operator, title).await? {
+            names.extend(plane.secrets);
+        }
     }
     Ok(names)
 }

@@ -27,7 +27,9 @@ pub(super) async fn settle(
     by: Suspender,
     is_fenced: bool,
 ) -> Result<(), Problem> {
-    let (operator, object, name) = (scope.operator, &scope.object, tenant.name.clone());
+    let operator = scope.operator;
+    let object = &scope.object;
+
     let state = match (by, object.spec.state) {
         (Suspender::Nobody, WantedState::Active) => api::State::Active,
         (Suspender::Nobody, WantedState::ReadOnly) => api::State::ReadOnly,
@@ -35,18 +37,23 @@ pub(super) async fn settle(
         _ => api::State::Suspended,
     };
     if set_state(link, tenant, state, by).await? {
-        match object.status.as_ref().is_some_and(|before| before.suspended_by != Some(by)) {
-            true => scope.event("Updated", "set the state").await,
-            false => report(operator, object, "the state").await,
+        let has_new_suspender = object.status.as_ref().is_some_and(|before| before.suspended_by != Some(by));
+        if has_new_suspender {
+            scope.event("Updated", "set the state").await;
+        } else {
+            report(operator, object, "the state").await;
         }
     }
 
     let mut labels = object.labels_in_cell();
-    labels.extend(tenant.labels.get(PROTECTED_LABEL).map(|value| (PROTECTED_LABEL.to_string(), value.clone())));
+    if let Some(value) = tenant.labels.get(PROTECTED_LABEL) {
+        labels.insert(PROTECTED_LABEL.to_string(), value.clone());
+    }
     // An erased tenant keeps its history, because that has the way back.
     if tenant.labels.contains_key(ERASED_LABEL) {
         labels.remove(HISTORY_LABEL);
     }
+
     let mut present = tenant.labels.clone();
     present.remove(PLANE_LABEL);
     present.remove(ANCHOR_LABEL);
@@ -57,6 +64,7 @@ pub(super) async fn settle(
     present.retain(|name, _| !is_label_of_stop(name));
     present.remove(BEHIND_BACKUP_LABEL);
     present.remove(HAD_CLIENTS_LABEL);
+
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;
     let allowed =
@@ -66,10 +74,12 @@ pub(super) async fn settle(
         let unset = TENANT_LIMITS.iter().filter(|limit| (limit.get)(&limits).is_none());
         let reset_limits = unset.map(|limit| limit.name.to_string()).collect();
         let remove_labels = present.into_keys().filter(|label| !labels.contains_key(label)).collect();
+        let name = tenant.name.clone();
         let update = api::UpdateTenantRequest { name, limits: Some(limits), reset_limits, labels, remove_labels };
         link.client.update_tenant(update).await?;
         report(operator, object, "limits and labels").await;
     }
+
     warn_of_labels(operator, object).await;
     let understood = object.labels_in_cell().iter().try_for_each(|(name, value)| plain_label(name, value).map(drop));
     allowed.and(understood.map_err(|message| Problem::new(Reason::InvalidSpec, message)))

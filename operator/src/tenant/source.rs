@@ -39,7 +39,8 @@ pub(super) async fn source_object(operator: &Operator, object: &TenantObject) ->
     };
     let missing =
         Problem::new(Reason::SourceNotFound, format!("this namespace has no Tenant {name}: name another source"));
-    Ok(Some(operator.api_beside(object).get_opt(name).await?.ok_or(missing)?))
+    let source = operator.api_beside(object).get_opt(name).await?.ok_or(missing)?;
+    Ok(Some(source))
 }
 
 pub(super) async fn find(
@@ -50,18 +51,19 @@ pub(super) async fn find(
     let Some(source) = &object.spec.source else {
         return Ok(FirstData::Empty);
     };
+
     let of_object = source_object(operator, object).await?.map(|source| source.name_in_cell());
     let from = of_object.or(source.name_in_cell.clone()).unwrap_or_default();
     let served = link.tenant(&from).await?.filter(|from| Residence::of(from).is_served());
+
     let has_revision = |from: &api::Tenant| {
         source.revision.zip(from.usage.as_ref()).is_none_or(|(revision, usage)| revision >= usage.compact_revision)
     };
     let until = source.time.as_ref().map(|time| Until::Seconds(time.0.as_second()));
     let mut fleet = SourceFleet { present: served.clone(), ..SourceFleet::default() };
-    let found = match (
-        served.filter(|from| until.is_none() && has_revision(from)),
-        until.or(source.revision.map(Until::Revision)),
-    ) {
+    let clonable = served.filter(|from| until.is_none() && has_revision(from));
+    let until = until.or(source.revision.map(Until::Revision));
+    let found = match (clonable, until) {
         (Some(from), _) => Ok(FirstData::Clone { from: Box::new(from), at_revision: source.revision.unwrap_or(0) }),
         (None, Some(until)) => {
             fleet.ask_all(operator, &from).await?;
@@ -72,12 +74,14 @@ pub(super) async fn find(
         }
         (None, None) => Err(None),
     };
+
     let owner = match &found {
         Ok(FirstData::Clone { from, .. }) => from.labels.get(NAMESPACE_LABEL),
         Ok(FirstData::Backup(past)) => past.facts.newest.labels.get(NAMESPACE_LABEL),
         Ok(FirstData::Empty) | Err(_) => None,
     };
     let is_own = owner == object.namespace().as_ref();
+
     match found {
         // The copy would be a way round the suspension.
         Ok(data) if is_own && fleet.has_suspended(&from, &data).await? => {
@@ -87,7 +91,8 @@ pub(super) async fn find(
         Ok(data) if is_own => Ok(data),
         Err(Some(why)) => Err(Problem::new(Reason::SourceNotFound, why)),
         Ok(_) | Err(None) => {
-            let (cell, namespace) = (&link.name, object.namespace().unwrap_or_default());
+            let cell = &link.name;
+            let namespace = object.namespace().unwrap_or_default();
             let message = format!("Cell {cell} knows no tenant {from} with the label {NAMESPACE_LABEL}={namespace}");
             Err(Problem::new(Reason::SourceNotFound, message + ": name another source, or its cell"))
         }
@@ -126,7 +131,10 @@ impl SourceFleet {
             return Ok(self.present.as_ref().is_some_and(is_suspended_by_hand));
         };
         let last = last_states(self.cells.clone(), past).await?;
-        if let Some(cell) = self.silent.as_ref().filter(|_| last.iter().any(KnownState::has_moved)) {
+
+        if let Some(cell) = &self.silent
+            && last.iter().any(KnownState::has_moved)
+        {
             let message = format!(
                 "{name} has moved, perhaps to Cell {cell}, which does not answer and may have suspended it: wait for \
                  that Cell, delete the Cell if it is lost, or copy with tenurectl tenant restore"

@@ -60,14 +60,11 @@ impl TenantScope<'_> {
     pub(super) async fn place(&mut self, survey: &TenantSurvey, cell: String) -> Result<(), Problem> {
         limits_of(&self.object.spec.limits)?;
         source::find(self.operator, &self.object, &mut survey.answer(&cell)?.0).await?;
-        (self.status.cell, self.status.adopted) = (Some(cell), Some(false));
-        set_condition(
-            &self.object,
-            &mut self.status.conditions,
-            (READY, false),
-            "Creating",
-            "the tenant is being made",
-        );
+
+        self.status.cell = Some(cell);
+        self.status.adopted = Some(false);
+        let message = "the tenant is being made";
+        set_condition(&self.object, &mut self.status.conditions, (READY, false), "Creating", message);
         self.save().await
     }
 
@@ -76,11 +73,14 @@ impl TenantScope<'_> {
         let (mut link, _) = survey.answer(&self.home())?;
         let new = source::new_tenant(&self.object)?;
         check_within(&new.limits, &link.object.spec.max_limits, &link.name)?;
+
         if self.object.spec.source.is_none() {
             let request = api::CreateTenantRequest { name: new.name, limits: Some(new.limits), labels: new.labels };
             return Ok(link.client.create_tenant(request).await.map(drop)?);
         }
-        let (operator, work) = (self.operator, TenantWork::Copy(link.name.clone()));
+
+        let operator = self.operator;
+        let work = TenantWork::Copy(link.name.clone());
         let job = match operator.jobs.present(&self.object, &work) {
             Some(job) => job,
             None => {
@@ -124,11 +124,18 @@ impl TenantScope<'_> {
             (Some(_), None) => ("Created", format!("created {name} in Cell {cell}")),
             (Some(old), Some(_)) => ("Moved", format!("Cell {cell} serves the tenant, in place of {old}")),
         };
+
         let status = &mut self.status;
-        status.adopted = if status.cell.is_none() { Some(true) } else { status.adopted };
-        (status.former_cells, status.forwarding_hash) = (survey.former_cells(status, &cell), None);
-        (status.cell, status.name_in_cell, status.moving_to) = (Some(cell.clone()), Some(name), moving_to);
+        if status.cell.is_none() {
+            status.adopted = Some(true);
+        }
+        status.former_cells = survey.former_cells(status, &cell);
+        status.forwarding_hash = None;
+        status.cell = Some(cell.clone());
+        status.name_in_cell = Some(name);
+        status.moving_to = moving_to;
         self.save().await?;
+
         self.operator.listings.add(&cell, &self.object);
         self.event(reason, &message).await;
         Ok(())
@@ -146,11 +153,13 @@ impl TenantScope<'_> {
 
     /// Returns why the tenant would not work in that cell, or else announces its move.
     pub(super) async fn announce(&mut self, survey: &TenantSurvey, to: &str) -> Result<Option<Problem>, Problem> {
-        let ((mut from, tenant), (mut link, _)) = (survey.answer(&self.home())?, survey.answer(to)?);
+        let (mut from, tenant) = survey.answer(&self.home())?;
+        let (mut link, _) = survey.answer(to)?;
         let tenant = tenant.unwrap_or_default();
         if let Err(unfit) = check(&mut from, &mut link, &tenant, MoveOptions::default()).await {
             return Ok(Some(unfit.into()));
         }
+
         // The reservation takes its size from the status, which may have none yet.
         self.report_usage(&tenant);
         self.status.moving_to = Some(to.to_string());
@@ -160,33 +169,39 @@ impl TenantScope<'_> {
     }
 
     pub(super) async fn complete(&self, survey: &TenantSurvey) -> Result<(), Problem> {
-        let (mut fleet, name): (Vec<CellClient>, _) =
-            (survey.answers.values().map(|(link, _)| (**link).clone()).collect(), self.object.name_in_cell());
-        let undecided = || {
-            Problem::new(Reason::Moved, format!("no Cell serves {name}, and a move is unfinished: run tenurectl check"))
-        };
-        let is_served = complete(&mut fleet, &name, &Silent).await?.is_some();
+        let mut fleet: Vec<CellClient> = survey.answers.values().map(|(link, _)| (**link).clone()).collect();
+        let name = self.object.name_in_cell();
+        if complete(&mut fleet, &name, &Silent).await?.is_some() {
+            return Ok(());
+        }
+
         // The move itself or a client may have been first.
-        for cell in fleet.iter_mut().filter(|_| !is_served) {
+        for cell in &mut fleet {
             if cell.tenant(&name).await?.is_some_and(|tenant| Residence::of(&tenant).is_served()) {
                 return Ok(());
             }
         }
-        is_served.then_some(()).ok_or_else(undecided)
+
+        let message = format!("no Cell serves {name}, and a move is unfinished: run tenurectl check");
+        Err(Problem::new(Reason::Moved, message))
     }
 
     /// Has work on a served tenant run. Returns what is under way, or that the survey is outdated.
     pub(super) async fn work(&mut self, survey: &TenantSurvey, work: TenantWork) -> Result<(), Problem> {
         let (home, tenant) = survey.answer(&self.home())?;
-        let (mut home, tenant) = (home.patient(), tenant.unwrap_or_default());
+        let mut home = home.patient();
+        let tenant = tenant.unwrap_or_default();
         let jobs = &self.operator.jobs;
+
         match work.clone() {
             TenantWork::Move(to) => {
                 let (link, _) = survey.answer(&to).map_err(|why| {
                     let remedy = format!("to cancel it, set spec.cell to {} or to a third Cell", home.cell.name);
                     Problem::new(why.reason, format!("the move waits for Cell {to}: {remedy}; {}", why.message))
                 })?;
-                let (link, object) = (link.patient(), self.object.clone());
+
+                let link = link.patient();
+                let object = self.object.clone();
                 let job = jobs.ensure(&self.object, work, |progress| leave(home, link, object, progress));
                 self.report(job, Problem::new(Reason::Moving, format!("the tenant moves to Cell {to}")))?;
                 Err(Problem::new(Reason::Outdated, "the tenant has moved"))
@@ -203,21 +218,24 @@ impl TenantScope<'_> {
                     Ok(cancel(&mut home, &others, &tenant).await.map(drop)?)
                 });
                 self.report(job, Problem::new(Reason::Cancelling, "the copy of a move is being deleted"))?;
-                let copies =
-                    self.status.abandoned_cells.take().into_iter().flatten().chain(self.status.moving_to.take());
+
+                let abandoned = self.status.abandoned_cells.take().unwrap_or_default();
+                let copies = abandoned.into_iter().chain(self.status.moving_to.take());
                 let left = BTreeSet::from_iter(copies.filter(|cell| !cells.contains(cell)));
                 self.status.abandoned_cells = Some(Vec::from_iter(left)).filter(|left| !left.is_empty());
                 self.save().await?;
                 Err(Problem::new(Reason::Outdated, "the move is cancelled"))
             }
             TenantWork::Forward(_) | TenantWork::Copy(_) => {
-                let (fleet, mut formers) = (survey.fleet(), self.status.former_cells.iter().flatten());
+                let fleet = survey.fleet();
+                let mut formers = self.status.former_cells.iter().flatten();
                 let are_up = formers.try_for_each(|former| survey.answer(former).map(drop));
                 let job = jobs.ensure(&self.object, work, |progress| async move {
                     settle(&fleet, &[tenant.name], &progress).await;
                     are_up
                 });
                 self.report(job, Problem::new(Reason::Forwarding, "former cells are being pointed at this one"))?;
+
                 let (link, _) = survey.answer(&self.home())?;
                 self.status.forwarding_hash =
                     self.status.wanted_forwarding(link.ca_bundle(), &survey.facts.revocations);
@@ -228,14 +246,15 @@ impl TenantScope<'_> {
 
     /// Deletes the tenant, with its records and unfinished copies.
     pub(super) async fn delete(&mut self, survey: &TenantSurvey) -> Result<(), Problem> {
-        let ((mut home, tenant), name) = (survey.answer(&self.home())?, self.object.name_in_cell());
+        let (mut home, tenant) = survey.answer(&self.home())?;
+        let name = self.object.name_in_cell();
+
         // The cell would refuse only after the records are gone.
         if tenant.as_ref().is_some_and(|tenant| tenant.labels.contains_key(PROTECTED_LABEL)) {
-            return Err(Problem::new(
-                Reason::CellRefused,
-                format!("the tenant is protected: run tenurectl tenant unprotect {name}"),
-            ));
+            let message = format!("the tenant is protected: run tenurectl tenant unprotect {name}");
+            return Err(Problem::new(Reason::CellRefused, message));
         }
+
         // A new Tenant of this name would be active.
         if tenant.as_ref().is_some_and(|tenant| is_by_administrator(&self.object, tenant)) {
             self.status.suspended_by = Some(Suspender::Administrator);
@@ -244,6 +263,7 @@ impl TenantScope<'_> {
             );
             return Err(Problem::new(Reason::Suspended, message));
         }
+
         home.client.cancel_restore(api::CancelRestoreRequest { name: name.clone() }).await?;
         let others: Vec<_> = survey.answers.values().filter(|(link, _)| link.name != home.name).cloned().collect();
         if let Some(tenant) = tenant {
@@ -253,12 +273,12 @@ impl TenantScope<'_> {
             // It was deleted by hand, and may have left records.
             for (mut link, tenants) in others {
                 if let Some(record) = tenants.first().filter(|tenant| has_left(tenant)) {
-                    link.client
-                        .delete_tenant(api::DeleteTenantRequest { name: name.clone(), id: Some(record.id) })
-                        .await?;
+                    let request = api::DeleteTenantRequest { name: name.clone(), id: Some(record.id) };
+                    link.client.delete_tenant(request).await?;
                 }
             }
         }
+
         kept::forget(self.operator, &self.object).await?;
         self.event("Deleted", &format!("deleted {name} and its data")).await;
         Ok(())
@@ -266,7 +286,9 @@ impl TenantScope<'_> {
 
     /// Leaves the tenant as it is. A cell that is gone must not hold the object back.
     pub(super) async fn keep(&self, survey: &TenantSurvey) -> Result<(), Problem> {
-        let (Some(cell), name) = (&self.status.cell, self.object.name_in_cell()) else { return Ok(()) };
+        let Some(cell) = &self.status.cell else { return Ok(()) };
+        let name = self.object.name_in_cell();
+
         // Half a copy is of no use.
         match (survey.answer(cell), &self.status.moving_to) {
             (Ok((mut home, None)), _) if self.status.name_in_cell.is_none() => {
@@ -279,6 +301,7 @@ impl TenantScope<'_> {
             }
             _ => {}
         }
+
         if !matches!(survey.answer(cell), Ok((_, None))) {
             kept::note(self.operator, cell, &self.object).await?;
         }
@@ -290,8 +313,10 @@ impl TenantScope<'_> {
 /// Says what an adopted tenant has.
 fn contents(survey: &TenantSurvey, cell: &str) -> String {
     let tenant = survey.answer(cell).ok().and_then(|(_, tenant)| tenant).unwrap_or_default();
+    if tenant.labels.contains_key(ERASED_LABEL) {
+        return "which Kamaji has erased".to_string();
+    }
     match tenant.usage.map_or(0, |usage| usage.keys) {
-        _ if tenant.labels.contains_key(ERASED_LABEL) => "which Kamaji has erased".to_string(),
         0 => "which has no keys".to_string(),
         keys => format!("with its data of {keys} keys"),
     }
@@ -306,8 +331,8 @@ async fn leave(
 ) -> Result<(), Problem> {
     let name = object.name_in_cell();
     if let Some(tenant) = from.tenant(&name).await?.filter(|tenant| Residence::of(tenant).is_served()) {
-        lockout::ask(&from, &object, AccessChange::Move { tenant: &name }, &format!("leave-{}", from.cell.name))
-            .await?;
+        let change_name = format!("leave-{}", from.cell.name);
+        lockout::ask(&from, &object, AccessChange::Move { tenant: &name }, &change_name).await?;
         move_tenant(&mut from, &mut to, &tenant, MoveOptions::default(), &progress).await?;
     }
     Ok(())

@@ -55,20 +55,21 @@ impl TenantSurvey {
             ..TenantFacts::default()
         };
         let mut survey = TenantSurvey { facts, answers: BTreeMap::new() };
-        if let Some(name) = &status.cell {
-            let answer = ask(operator, object, name).await;
-            if let Ok((link, tenants)) = &answer {
-                survey.facts.revocations =
-                    tenants.first().map(|tenant| revocations_of(link, tenant)).unwrap_or_default();
-                survey.facts.is_unsettled = !status.is_forwarded(link.ca_bundle(), &survey.facts.revocations);
-            }
-            let is_known = |cell: &String| cell == name || status.former_cells.iter().flatten().any(|of| of == cell);
-            let mut listed = operator.listings.namesakes(object).into_iter();
-            // A record that version 0.1.0 has left stays, because Kamaji would restart for its CA.
-            survey.facts.is_elsewhere_too = status.adopted.is_some()
-                && listed.any(|(cell, names)| !is_known(&cell) && names.contains(&object.name_in_cell()));
-            survey.add(name, answer);
+        let Some(name) = &status.cell else { return survey };
+
+        let answer = ask(operator, object, name).await;
+        if let Ok((link, tenants)) = &answer {
+            survey.facts.revocations = tenants.first().map(|tenant| revocations_of(link, tenant)).unwrap_or_default();
+            survey.facts.is_unsettled = !status.is_forwarded(link.ca_bundle(), &survey.facts.revocations);
         }
+
+        let is_known = |cell: &String| cell == name || status.former_cells.iter().flatten().any(|of| of == cell);
+        let mut listed = operator.listings.namesakes(object).into_iter();
+        // A record that version 0.1.0 has left stays, because Kamaji would restart for its CA.
+        survey.facts.is_elsewhere_too = status.adopted.is_some()
+            && listed.any(|(cell, names)| !is_known(&cell) && names.contains(&object.name_in_cell()));
+
+        survey.add(name, answer);
         survey
     }
 
@@ -78,7 +79,8 @@ impl TenantSurvey {
             Err(problem) => cell.failure = Some(problem),
             Ok((link, tenants)) => {
                 cell.held = tenants.iter().map(held).collect();
-                (cell.drains, cell.is_old) = (link.object.spec.drain, link.is_old());
+                cell.drains = link.object.spec.drain;
+                cell.is_old = link.is_old();
                 self.answers.insert(name.to_string(), (link, tenants));
             }
         }
@@ -92,7 +94,9 @@ impl TenantSurvey {
         let others: Vec<_> =
             cells.iter().map(|cell| cell.name_any()).filter(|name| self.facts.cell(name).is_none()).collect();
         let answers = join_all(others.iter().map(|name| ask(operator, object, name))).await;
-        others.iter().zip(answers).for_each(|(name, answer)| self.add(name, answer));
+        for (name, answer) in others.iter().zip(answers) {
+            self.add(name, answer);
+        }
         self.facts.has_all_cells = true;
 
         let is_new = self.facts.cell.is_none();
@@ -103,45 +107,62 @@ impl TenantSurvey {
             self.drop_disowned(object).await?;
             if self.facts.cells.iter().all(|cell| cell.held.is_empty()) {
                 self.facts.unserved = operator.unserved.of(object, self.fleet(), operator.resync).await;
-                let is_new = object.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true");
-                self.facts.unserved.unread.take_if(|_| is_new);
+                if object.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true") {
+                    self.facts.unserved.unread = None;
+                }
             }
         }
+
         // A copy is made in its source's cell. A source that is gone must not stop an adoption.
         let source = if is_new { source_object(operator, object).await.ok().flatten() } else { None };
         let of_source = source.and_then(|source| source.status?.cell);
+
         let mut namespace = BTreeMap::new();
         if cells.iter().any(|cell| cell.spec.namespace_selector.is_some()) {
             let name = object.namespace().unwrap_or_default();
             namespace.clone_from(operator.cluster_api::<Namespace>().get_metadata(&name).await?.labels());
         }
-        let (namesakes, failure) = (operator.listings.namesakes(object), operator.jobs.failure(object));
+
+        let namesakes = operator.listings.namesakes(object);
+        let failure = operator.jobs.failure(object);
         let selector = selector_of(object.spec.cell_selector.as_ref(), "cellSelector");
         let formers = object.status.as_ref().and_then(|status| status.former_cells.clone()).unwrap_or_default();
         for cell in &cells {
             let name = cell.name_any();
             let Some(facts) = self.facts.cells.iter_mut().find(|facts| facts.name == name) else { continue };
-            (facts.drains, facts.allows_moves) = (cell.spec.drain, cell.spec.allow_moves);
-            let listed = namesakes.get(&name).map(|of| !of.is_empty()).or(keepers.contains(&name).then_some(true));
-            facts.had_namesake = formers.contains(&name).then_some(true).or(listed);
+            facts.drains = cell.spec.drain;
+            facts.allows_moves = cell.spec.allow_moves;
+            facts.had_namesake = if formers.contains(&name) {
+                Some(true)
+            } else if let Some(listed) = namesakes.get(&name) {
+                Some(!listed.is_empty())
+            } else if keepers.contains(&name) {
+                Some(true)
+            } else {
+                None
+            };
             facts.is_new =
                 cell.status.as_ref().is_none_or(|of| of.members.is_empty() || is_false(&of.conditions, FOUNDED));
             facts.lacks_backup = cell.lacks_backup();
             facts.is_incomplete = cell.annotations().contains_key(INCOMPLETE_ANNOTATION);
             let bootstrap = cell.spec.managed.as_ref().and_then(|managed| managed.bootstrap.as_ref());
             facts.begins_empty = bootstrap.is_some_and(|from| from.source == BootstrapSource::Empty);
+
             let matches = selector.as_ref().map_or(true, |selector| selector.matches(cell.labels()));
             facts.is_selected = match &object.spec.cell {
                 Some(wanted) => *wanted == name,
                 None => matches && of_source.as_ref().is_none_or(|of| *of == name),
             };
+
             let unfit = failure
                 .clone()
                 .filter(|(work, why)| *work == TenantWork::Move(name.clone()) && why.reason == Reason::CellUnfit);
             facts.refusal =
                 selector.clone().and(check_admits(cell, object, &namespace)).err().or(unfit.map(|(_, why)| why));
-            if let Some((link, _)) =
-                self.answers.get_mut(&name).filter(|_| facts.is_selected && facts.refusal.is_none())
+
+            if facts.is_selected
+                && facts.refusal.is_none()
+                && let Some((link, _)) = self.answers.get_mut(&name)
             {
                 let weighed = weigh(operator, cell, link, facts).await;
                 facts.fullness = weighed.and(weigh_namespace(operator, cell, link, object).await).err();
@@ -157,6 +178,7 @@ impl TenantSurvey {
         let records: Vec<_> = held.filter(|held| held.residence.has_left()).map(|held| held.name.clone()).collect();
         let is_disowned =
             |tenant: api::Tenant| Residence::of(&tenant).is_served() && !object.is_named_in(&tenant.labels);
+
         for name in records {
             for (link, _) in self.answers.values_mut() {
                 if link.tenant(&name).await?.is_some_and(is_disowned) {
@@ -171,9 +193,13 @@ impl TenantSurvey {
 
     /// Returns a cell that has answered, and the tenant in it.
     pub(super) fn answer(&self, cell: &str) -> Result<(CellLink, Option<api::Tenant>), Problem> {
-        let found = self.answers.get(cell).map(|(link, tenants)| (link.clone(), tenants.first().cloned()));
-        let missing = || Problem::new(Reason::CellNotFound, format!("there is no Cell {cell}: create it"));
-        found.ok_or_else(|| self.facts.cell(cell).and_then(|facts| facts.failure.clone()).unwrap_or_else(missing))
+        if let Some((link, tenants)) = self.answers.get(cell) {
+            return Ok((link.clone(), tenants.first().cloned()));
+        }
+        if let Some(failure) = self.facts.cell(cell).and_then(|facts| facts.failure.clone()) {
+            return Err(failure);
+        }
+        Err(Problem::new(Reason::CellNotFound, format!("there is no Cell {cell}: create it")))
     }
 
     /// Returns the cells that have answered, for long work.
@@ -207,10 +233,13 @@ async fn ask(operator: &Operator, object: &TenantObject, cell: &str) -> Result<(
 }
 
 async fn ask_member(object: &TenantObject, mut link: CellLink) -> Result<(CellLink, Vec<api::Tenant>), Problem> {
-    let mut tenants = match object.status.as_ref().is_some_and(|status| status.cell.is_some()) {
-        true => Vec::from_iter(link.tenant(&object.name_in_cell()).await?),
-        false => link.tenants(api::ListTenantsRequest { labels: object.owner_labels(), ..Default::default() }).await?,
+    let is_placed = object.status.as_ref().is_some_and(|status| status.cell.is_some());
+    let mut tenants = if is_placed {
+        Vec::from_iter(link.tenant(&object.name_in_cell()).await?)
+    } else {
+        link.tenants(api::ListTenantsRequest { labels: object.owner_labels(), ..Default::default() }).await?
     };
+
     // A name without a UID may be another customer's.
     tenants
         .retain(|tenant| is_hosted(tenant) && (uid_in(&tenant.name).is_some() || object.is_named_in(&tenant.labels)));
@@ -248,17 +277,18 @@ fn selector_of(selector: Option<&LabelSelector>, field: &str) -> Result<Selector
 /// Refuses a tenant that a `Cell` does not want. `namespace` has the labels of the object's.
 fn check_admits(cell: &CellObject, object: &TenantObject, namespace: &BTreeMap<String, String>) -> Result<(), Problem> {
     let name = cell.name_any();
-    if !selector_of(cell.spec.namespace_selector.as_ref(), &format!("namespaceSelector of Cell {name}"))?
-        .matches(namespace)
-    {
+    let selector = selector_of(cell.spec.namespace_selector.as_ref(), &format!("namespaceSelector of Cell {name}"))?;
+    if !selector.matches(namespace) {
         return Err(Problem::new(Reason::NotAllowed, format!("Cell {name} is not for this namespace: choose another")));
-    } else if cell.spec.placement().is_cordoned || cell.metadata.deletion_timestamp.is_some() {
+    }
+    if cell.spec.placement().is_cordoned || cell.metadata.deletion_timestamp.is_some() {
         return Err(Problem::new(Reason::NoCell, format!("Cell {name} is cordoned by its spec, or is being deleted")));
     }
-    match cell.spec.max_limits.is_empty() {
-        true => Ok(()),
-        false => check_within(&limits_of(&object.spec.limits)?, &cell.spec.max_limits, &name),
+
+    if cell.spec.max_limits.is_empty() {
+        return Ok(());
     }
+    check_within(&limits_of(&object.spec.limits)?, &cell.spec.max_limits, &name)
 }
 
 /// Reads how full a cell is now, and refuses one that takes no further tenant.
@@ -272,16 +302,23 @@ async fn weigh(
         let message = "would shut out certificates that name none: run tenurectl cell access --shared";
         return Err(Problem::new(Reason::CellNotShared, format!("a tenant in Cell {} {message}", link.name)));
     }
+
     let (tenants, bytes) = operator.reservations.arriving(&link.name, None);
     link.refresh().await?;
     link.status.tenants += tenants;
     link.status.stored_bytes += bytes;
     facts.load = CellLoad::of(&link.status);
+
     // The cell learns of a changed spec only after this may have run.
-    let (of_spec, of_cell) = (cell.spec.placement(), change(link, PlacementChange::default()).await?);
+    let of_spec = cell.spec.placement();
+    let of_cell = change(link, PlacementChange::default()).await?;
     facts.has_capacity = [of_spec, of_cell].iter().any(|of| of.tenants.or(of.stored_bytes).is_some())
         || cell.spec.max_per_namespace.is_some();
-    of_spec.why_closed(link).or(of_cell.why_closed(link)).map_or(Ok(()), |why| Err(Problem::new(Reason::NoCell, why)))
+
+    match of_spec.why_closed(link).or(of_cell.why_closed(link)) {
+        Some(why) => Err(Problem::new(Reason::NoCell, why)),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a cell in which the object's namespace has as much as it may.
@@ -294,17 +331,20 @@ async fn weigh_namespace(
     let Some((tenants_max, bytes_max)) = cell.spec.max_per_namespace.as_ref().map(WantedCapacity::bounds) else {
         return Ok(());
     };
+
     let namespace = object.namespace().unwrap_or_default();
     let (arriving, arriving_bytes) = operator.reservations.arriving(&link.name, Some(&namespace));
     let labels = [(NAMESPACE_LABEL.to_string(), namespace.clone())].into();
     let mut held = link.tenants(api::ListTenantsRequest { labels, ..Default::default() }).await?;
     held.retain(|tenant| !has_left(tenant));
+
     let tenants = held.len() as u64 + arriving;
     let bytes =
         held.iter().flat_map(|tenant| &tenant.usage).map(|usage| usage.stored_bytes).sum::<u64>() + arriving_bytes;
     if tenants_max.is_none_or(|most| tenants < most) && bytes_max.is_none_or(|most| bytes < most) {
         return Ok(());
     }
+
     let mut message = format!(
         "namespace {namespace} has reached maxPerNamespace of Cell {} with {tenants} tenants and {}",
         link.name,

@@ -24,12 +24,14 @@ pub(super) fn is_by_administrator(object: &TenantObject, tenant: &api::Tenant) -
 /// Returns whether an operator of 0.2.0 or earlier has suspended the tenant. Such an operator has
 /// set neither the tenant's label nor `suspendedBy`.
 fn has_inherited_suspension(object: &TenantObject) -> bool {
-    let earlier = object.status.as_ref().filter(|status| status.suspended_by.is_none());
-    earlier.filter(|status| status.name_in_cell.is_some()).is_some_and(|status| {
-        let is_seen = status.observed_generation == object.metadata.generation;
-        (is_seen && matches!(object.spec.state, WantedState::Suspended))
-            || status.conditions.iter().any(|condition| condition.type_ == READY && condition.reason == "Suspended")
-    })
+    let Some(status) = &object.status else { return false };
+    if status.suspended_by.is_some() || status.name_in_cell.is_none() {
+        return false;
+    }
+
+    let is_seen = status.observed_generation == object.metadata.generation;
+    (is_seen && matches!(object.spec.state, WantedState::Suspended))
+        || status.conditions.iter().any(|condition| condition.type_ == READY && condition.reason == "Suspended")
 }
 
 /// Returns the status that a reconcile begins with. No later reconcile takes that status for one of
@@ -88,16 +90,19 @@ pub(super) async fn set_state(
     state: api::State,
     by: Suspender,
 ) -> Result<bool, Problem> {
-    let (name, label) = (tenant.name.clone(), OPERATOR_SUSPENSION_LABEL.to_string());
+    let name = tenant.name.clone();
+    let label = OPERATOR_SUSPENSION_LABEL.to_string();
     let is_own = state == api::State::Suspended && by != Suspender::Administrator;
     let is_labelled = tenant.labels.contains_key(&label);
     if tenant.state() == state && is_own == is_labelled {
         return Ok(false);
     }
+
     // An administrator may have suspended the tenant since this reconcile began.
     if !is_suspended_by_hand(tenant) && link.tenant(&name).await?.as_ref().is_some_and(is_suspended_by_hand) {
         return Err(Problem::new(Reason::Outdated, "the tenant was suspended meanwhile"));
     }
+
     let mut labelled = Ok(());
     if is_own && !is_labelled {
         // A tenant without room for the label is suspended all the same.
@@ -111,6 +116,7 @@ pub(super) async fn set_state(
         let unlabel = api::UpdateTenantRequest { name, remove_labels: vec![label], ..Default::default() };
         link.client.update_tenant(unlabel).await?;
     }
+
     labelled?;
     Ok(tenant.state() != state)
 }

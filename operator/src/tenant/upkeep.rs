@@ -24,7 +24,8 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     // A pod that the Secret's change restarts must not seem older than that.
     let now = time_of(now_seconds());
     let (mut link, tenant) = survey.answer(&scope.home())?;
-    let (mut tenant, reach) = (tenant.unwrap_or_default(), CellReach::of(scope, &link).await);
+    let mut tenant = tenant.unwrap_or_default();
+    let reach = CellReach::of(scope, &link).await;
     let api::Usage { alarms, .. } = tenant.usage.clone().unwrap_or_default();
     scope.report_usage(&tenant);
     clients::report(scope, &link.name, &tenant.name).await;
@@ -62,6 +63,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         _ => offered,
     };
     let compacted = kamaji::compact(scope, &mut link, &tenant).await;
+
     if let (Ok(reach), Ok(_)) = (reach, &written) {
         let before = scope.status.trusted.take().unwrap_or_default();
         let trusted = reach.bundles.into_iter().map(|(cell, bundle)| {
@@ -71,6 +73,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         });
         scope.status.trusted = Some(trusted.collect());
     }
+
     if let Some(cause) = stopped_because(&tenant) {
         let name = &tenant.name;
         let data = Loss::of(&tenant.labels).map_or("its data is kept".to_string(), |loss| {
@@ -87,13 +90,19 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     {
         return Err(suspended);
     }
-    settled.and(written)?.map_or(compacted, Err)?;
+
+    settled?;
+    if let Some(problem) = written? {
+        return Err(problem);
+    }
+    compacted?;
     check_namesakes(scope).await?;
+
     match alarms.first() {
-        Some(alarm) => Err(Problem::new(
-            Reason::Alarm,
-            format!("{alarm}: end its cause, then run tenurectl tenant disarm {}", tenant.name),
-        )),
+        Some(alarm) => {
+            let message = format!("{alarm}: end its cause, then run tenurectl tenant disarm {}", tenant.name);
+            Err(Problem::new(Reason::Alarm, message))
+        }
         None if is_full(&tenant) => Err(why_full(scope, &mut link, &tenant).await?),
         None => Ok(()),
     }
@@ -131,11 +140,15 @@ pub(super) fn doubt_backup(scope: &mut TenantScope<'_>, problem: &Problem) {
 async fn why_full(scope: &TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) -> Result<Problem, Problem> {
     let reason = if is_mostly_history(tenant) { Reason::FullOfHistory } else { Reason::Full };
     let keys_of = |status: &TenantObjectStatus| status.usage.as_ref().map_or(0, |usage| usage.keys);
-    let (keys, keys_before) = (keys_of(&scope.status), scope.object.status.as_ref().map_or(0, keys_of));
+    let keys = keys_of(&scope.status);
+    let keys_before = scope.object.status.as_ref().map_or(0, keys_of);
     let told = scope.status.conditions.iter().find(|condition| condition.reason == reason.as_str());
-    if let Some(told) = told.filter(|_| (keys - keys_before).abs() <= keys / 100) {
+    if let Some(told) = told
+        && (keys - keys_before).abs() <= keys / 100
+    {
         return Ok(Problem::new(reason, told.message.clone()));
     }
+
     let filler = filler(link, tenant).await?;
     let message = format!("the tenant stores as much as it may, and {filler}; or raise spec.limits.storedBytes");
     Ok(Problem::new(reason, message))
@@ -147,15 +160,13 @@ async fn check_namesakes(scope: &TenantScope<'_>) -> Result<(), Problem> {
     if scope.status.adopted != Some(false) {
         return Ok(());
     }
+
     let own = [Some(object.name_in_cell()), object.spec.source.as_ref().and_then(|source| source.name_in_cell.clone())];
     for (cell, names) in scope.operator.listings.namesakes(object) {
         for name in names.into_iter().filter(|name| !own.iter().flatten().any(|own| own == name)) {
             let Ok(mut link) = scope.operator.link(&cell).await else { continue };
-            if link
-                .tenant(&name)
-                .await?
-                .is_some_and(|tenant| Residence::of(&tenant).is_served() && object.is_named_in(&tenant.labels))
-            {
+            let Some(tenant) = link.tenant(&name).await? else { continue };
+            if Residence::of(&tenant).is_served() && object.is_named_in(&tenant.labels) {
                 let message = format!(
                     "Cell {cell} has the data of an earlier Tenant of this name: to use that, delete this Tenant with \
                      deletionPolicy Delete and create it again; or else run tenurectl tenant labels {name} tenure.dev/name-"
