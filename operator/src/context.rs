@@ -63,22 +63,21 @@ pub(crate) struct StoreOverride {
 
 impl Operator {
     pub(crate) fn new(client: Client, namespace: String, resync: Duration) -> Self {
-        let (links, listings, unserved, placing, noting, cell_changes, overrides) = Default::default();
         Operator {
             client,
             namespace,
             resync,
-            links,
+            links: SharedLinks::default(),
             jobs: TenantJobs::new(resync),
             reservations: Reservations::new(resync * 10),
             returns: ClientReturns::default(),
-            listings,
+            listings: Listings::default(),
             loads: Arc::default(),
-            unserved,
-            placing,
-            noting,
-            cell_changes,
-            overrides,
+            unserved: Unserved::default(),
+            placing: tokio::sync::Mutex::default(),
+            noting: tokio::sync::Mutex::default(),
+            cell_changes: tokio::sync::Notify::default(),
+            overrides: tokio::sync::Mutex::default(),
         }
     }
 
@@ -101,18 +100,21 @@ impl Operator {
 
     /// Returns a connection that the tenants of a cell share.
     pub(crate) async fn link(&self, cell: &str) -> Result<CellLink, Problem> {
-        let open = async {
-            let missing = Problem::new(Reason::CellNotFound, format!("there is no Cell {cell}: create it"));
-            let object = self.cluster_api::<CellObject>().get_opt(cell).await?.ok_or(missing)?;
-            if object.spec.managed.is_some()
-                && object.status.as_ref().is_none_or(|of| of.members.is_empty() || is_false(&of.conditions, FOUNDED))
-            {
-                let message = format!("Cell {cell} may not have its data yet: see its condition Ready");
-                return Err(Problem::new(Reason::CellNotFounded, message));
-            }
-            CellLink::open(&self.own_api(), &object).await
-        };
-        self.links.get(cell, open).await
+        self.links.get(cell, self.open_link(cell)).await
+    }
+
+    async fn open_link(&self, cell: &str) -> Result<CellLink, Problem> {
+        let missing = Problem::new(Reason::CellNotFound, format!("there is no Cell {cell}: create it"));
+        let object = self.cluster_api::<CellObject>().get_opt(cell).await?.ok_or(missing)?;
+
+        let may_lack_data =
+            object.status.as_ref().is_none_or(|of| of.members.is_empty() || is_false(&of.conditions, FOUNDED));
+        if object.spec.managed.is_some() && may_lack_data {
+            let message = format!("Cell {cell} may not have its data yet: see its condition Ready");
+            return Err(Problem::new(Reason::CellNotFounded, message));
+        }
+
+        CellLink::open(&self.own_api(), &object).await
     }
 
     /// Has all Tenants see a cell as it is now.
@@ -131,7 +133,9 @@ impl Operator {
     ) {
         let reference = object.object_ref(&());
         tracing::info!(kind = reference.kind, namespace = reference.namespace, name = reference.name, reason, message);
-        let (reason, note) = (reason.to_string(), Some(shortened(message)));
+
+        let reason = reason.to_string();
+        let note = Some(shortened(message));
         let event = Event { type_, reason, note, action: "Reconcile".to_string(), secondary: None };
         // A recorder that is kept would count events of one reason as one, whatever they say.
         if let Err(error) = Recorder::new(self.client.clone(), MANAGER.into()).publish(&event, &reference).await {
@@ -170,6 +174,7 @@ impl Operator {
         if open.is_some_and(|problem| problem.reason == Reason::Outdated) {
             return;
         }
+
         self.announce(object, conditions, READY, ready.map(|reason| (reason, "ready"))).await;
         for (type_, is_stalled) in [("Reconciling", false), ("Stalled", true)] {
             match open.filter(|problem| problem.reason.is_stalled() == is_stalled) {
@@ -208,6 +213,7 @@ pub(crate) fn set_condition(
         observed_generation: object.meta().generation,
         last_transition_time: time_of(now_seconds()),
     };
+
     match conditions.iter_mut().find(|old| old.type_ == type_) {
         Some(old) if old.status == new.status => {
             *old = Condition { last_transition_time: old.last_transition_time.clone(), ..new };
@@ -228,7 +234,10 @@ pub(crate) fn has_finalizer(object: &impl Resource) -> bool {
 pub(crate) async fn set_finalizer<K: ApiObject>(api: &Api<K>, object: &mut K, is_wanted: bool) -> Result<(), Problem> {
     if has_finalizer(object) != is_wanted {
         let others = object.finalizers().iter().map(String::as_str).filter(|name| *name != FINALIZER);
-        let finalizers: Vec<&str> = others.chain(is_wanted.then_some(FINALIZER)).collect();
+        let mut finalizers: Vec<&str> = others.collect();
+        if is_wanted {
+            finalizers.push(FINALIZER);
+        }
         *object = merge(api, object, json!({ "metadata": { "finalizers": finalizers } })).await?;
     }
     Ok(())

@@ -96,20 +96,26 @@ fn key_of(object: &TenantObject) -> JobKey {
 impl TenantJobs {
     pub(crate) fn new(resync: Duration) -> Self {
         let (changed, changes) = mpsc::channel(CHANGES_MAX);
-        let [moves, others] = [MOVES_TOGETHER, OTHERS_TOGETHER].map(|jobs| Arc::new(Semaphore::new(jobs)));
+        let moves = Arc::new(Semaphore::new(MOVES_TOGETHER));
+        let others = Arc::new(Semaphore::new(OTHERS_TOGETHER));
         TenantJobs { all: Mutex::default(), moves, others, changed, changes: changes.into(), resync }
     }
 
     /// Returns how far this work is, unless it has to be started. Failed work starts again after a
     /// backoff. Work is reported as done once.
     pub(crate) fn present(&self, object: &TenantObject, work: &TenantWork) -> Option<JobState> {
-        let (key, mut all) = (key_of(object), self.all.lock());
-        let state = all.get(&key).filter(|job| job.uid == object.uid() && job.work == *work)?.progress.0.lock().clone();
+        let key = key_of(object);
+        let mut all = self.all.lock();
+        let job = all.get(&key).filter(|job| job.uid == object.uid() && job.work == *work)?;
+        let state = job.progress.0.lock().clone();
         if state.is_done {
             all.remove(&key);
+            return Some(state);
         }
+
         let backoff = self.resync.min(Duration::from_secs(1 << state.failures.min(12)));
-        Some(state).filter(|state| state.is_done || state.ended.is_none_or(|ended| ended.elapsed() < backoff))
+        let is_retry_due = state.ended.is_some_and(|ended| ended.elapsed() >= backoff);
+        if is_retry_due { None } else { Some(state) }
     }
 
     /// Has this work run for an object, in place of any other, and returns how far it is.
@@ -122,29 +128,39 @@ impl TenantJobs {
         if let Some(state) = self.present(object, &work) {
             return state;
         }
-        let (key, mut all) = (key_of(object), self.all.lock());
+
+        let key = key_of(object);
+        let mut all = self.all.lock();
         // An object that was deleted without its finalizer asks for no result.
         all.retain(|_, job| job.progress.0.lock().ended.is_none_or(|ended| ended.elapsed() < self.resync * 10));
+
         let last = all.get(&key).filter(|job| job.work == work).map(|job| job.progress.0.lock().clone());
         let type_ = format!("{work:?}").chars().take_while(char::is_ascii_alphabetic).collect();
         let operation = TenantOperation { type_, phase: QUEUED.to_string(), ..TenantOperation::default() };
         let state = JobState { operation, is_done: false, ended: None, warning: None, ..last.unwrap_or_default() };
         let progress = JobProgress(Arc::new(Mutex::new(state.clone())));
+
         let turn = Arc::clone(if matches!(work, TenantWork::Move(_)) { &self.moves } else { &self.others });
-        let (run, own, changed, own_key) =
-            (start(progress.clone()), progress.clone(), self.changed.clone(), key.clone());
+        let run = start(progress.clone());
+        let own = progress.clone();
+        let changed = self.changed.clone();
+        let own_key = key.clone();
         let task = tenure_tasks::spawn("job", async move {
             let _turn = turn.acquire().await;
             own.0.lock().operation.phase = format!("{:?}", Step::Check);
             let _ = changed.try_send(own_key.clone());
             let result = Problem::catching("job", run).await;
+
             let mut state = own.0.lock();
             let warning = state.warning.take().map(|text| Problem::new(Reason::Forwarding, text));
             state.failure = result.err().or(warning);
-            (state.is_done, state.ended) = (state.failure.is_none(), Some(Instant::now()));
-            (state.failures, state.operation.phase) = (state.failures + 1, FAILED.to_string());
+            state.is_done = state.failure.is_none();
+            state.ended = Some(Instant::now());
+            state.failures += 1;
+            state.operation.phase = FAILED.to_string();
             let _ = changed.try_send(own_key);
         });
+
         all.insert(key, TenantJob { uid: object.uid(), work, progress, task: task.abort_handle() });
         state
     }
@@ -177,7 +193,8 @@ impl Progress for JobProgress {
         let TenantOperation { done_bytes, total_bytes, .. } = &mut state.operation;
         match event {
             ProgressEvent::Bytes { done, total } => {
-                (*done_bytes, *total_bytes) = (Some(done.cast_signed()), Some(total.cast_signed()));
+                *done_bytes = Some(done.cast_signed());
+                *total_bytes = Some(total.cast_signed());
             }
             ProgressEvent::Written(bytes) => *done_bytes = Some(done_bytes.unwrap_or(0) + bytes.cast_signed()),
             ProgressEvent::TransferNotice(TransferNotice::NotSettled(_, error)) => {

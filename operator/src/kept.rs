@@ -33,28 +33,31 @@ pub(crate) async fn among(
 ) -> Result<Vec<KeptTenant>, Problem> {
     let placed = ListParams::default().fields(&format!("status.cell={cell}"));
     let objects = operator.cluster_api::<TenantObject>().list_metadata(&placed).await?;
-    // Another finalizer can hold an object that the operator has released.
-    let is_released = |object: &PartialObjectMeta<TenantObject>| {
-        object.metadata.deletion_timestamp.is_some() && !has_finalizer(object)
-    };
     let claims: HashMap<String, Option<&String>> = objects
         .iter()
         .filter(|object| !is_released(object))
         .map(|object| (line_of(object), object.annotations().get(NAME_ANNOTATION)))
         .collect();
-    let describe = |tenant: &api::Tenant| {
-        Some(KeptTenant {
-            namespace: tenant.labels.get(NAMESPACE_LABEL)?.clone(),
-            name: tenant.labels.get(NAME_LABEL)?.clone(),
-            name_in_cell: tenant.name.clone(),
-            stored_bytes: tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes.cast_signed()),
-        })
-    };
+
     let has_object = |kept: &KeptTenant| {
         claims.get(&line_of_kept(kept)).is_some_and(|claim| claim.is_none_or(|claim| *claim == kept.name_in_cell))
     };
     let served = tenants.iter().filter(|tenant| Residence::of(tenant).is_served());
-    Ok(served.filter_map(describe).filter(|kept| !has_object(kept)).collect())
+    Ok(served.filter_map(as_kept).filter(|kept| !has_object(kept)).collect())
+}
+
+/// Another finalizer can hold an object that the operator has released.
+fn is_released(object: &PartialObjectMeta<TenantObject>) -> bool {
+    object.metadata.deletion_timestamp.is_some() && !has_finalizer(object)
+}
+
+fn as_kept(tenant: &api::Tenant) -> Option<KeptTenant> {
+    Some(KeptTenant {
+        namespace: tenant.labels.get(NAMESPACE_LABEL)?.clone(),
+        name: tenant.labels.get(NAME_LABEL)?.clone(),
+        name_in_cell: tenant.name.clone(),
+        stored_bytes: tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes.cast_signed()),
+    })
 }
 
 /// Returns the kept tenants of a cell, and notes them. The notes of tenants that the cell no longer
@@ -105,16 +108,21 @@ fn notes_in(map: Option<&ConfigMap>) -> Notes {
 
 /// Edits the notes, and writes them if that has changed them.
 async fn change(operator: &Operator, edit: impl FnOnce(&mut Notes)) -> Result<(), Problem> {
-    let (maps, _turn) = (operator.own_api::<ConfigMap>(), operator.noting.lock().await);
+    let maps = operator.own_api::<ConfigMap>();
+    let _turn = operator.noting.lock().await;
     let found = maps.get_opt(KEPT_MAP).await?;
     let before = notes_in(found.as_ref());
+
     let mut notes = before.clone();
     edit(&mut notes);
     notes.retain(|cell, lines| before.get(cell).map_or(!lines.is_empty(), |old| old != lines));
     let texts = notes.into_iter().map(|(cell, lines)| (cell, Vec::from_iter(lines).join("\n")));
     let texts: BTreeMap<String, String> = texts.collect();
+    if texts.is_empty() {
+        return Ok(());
+    }
+
     match found {
-        _ if texts.is_empty() => {}
         Some(map) => {
             let entry = |(cell, text): (String, String)| (cell, json!(Some(text).filter(|text| !text.is_empty())));
             merge(&maps, &map, json!({ "data": texts.into_iter().map(entry).collect::<Map<_, _>>() })).await?;

@@ -55,7 +55,8 @@ impl DerefMut for CellLink {
 /// Returns the endpoints of a cell's admin API, and the Secret with an administrator's certificate.
 /// `secrets` are those of the operator's namespace.
 pub(crate) async fn address_of(secrets: &Api<Secret>, object: &CellObject) -> Result<(Vec<String>, Secret), Problem> {
-    let (name, namespace) = (object.name_any(), secrets.namespace().unwrap_or_default());
+    let name = object.name_any();
+    let namespace = secrets.namespace().unwrap_or_default();
     let (endpoints, secret) = match &object.spec.external {
         Some(external) => (external.endpoints.clone(), external.secret_name.clone()),
         None => {
@@ -67,8 +68,10 @@ pub(crate) async fn address_of(secrets: &Api<Secret>, object: &CellObject) -> Re
             ((0..pods).map(|ordinal| names.url(ordinal, ADMIN_PORT)).collect(), names.of("admin"))
         }
     };
+
     let missing = format!("Cell {name} needs the Secret {namespace}/{secret}, with ca.crt, tls.crt and tls.key");
-    Ok((endpoints, secrets.get_opt(&secret).await?.ok_or(Problem::new(Reason::SecretNotFound, missing))?))
+    let secret = secrets.get_opt(&secret).await?.ok_or(Problem::new(Reason::SecretNotFound, missing))?;
+    Ok((endpoints, secret))
 }
 
 pub(crate) fn admin_config(secret: &Secret) -> Result<ClientConfig, Problem> {
@@ -78,9 +81,11 @@ pub(crate) fn admin_config(secret: &Secret) -> Result<ClientConfig, Problem> {
 impl CellLink {
     /// Connects to the first member that answers.
     pub(crate) async fn open(secrets: &Api<Secret>, object: &CellObject) -> Result<Self, Problem> {
-        let (name, (endpoints, secret)) = (object.name_any(), address_of(secrets, object).await?);
+        let name = object.name_any();
+        let (endpoints, secret) = address_of(secrets, object).await?;
         let config = admin_config(&secret)?;
         let unreachable = |why: String| Problem::new(Reason::CellUnreachable, format!("Cell {name}: {why}"));
+
         let cell = Cell { name: name.clone(), endpoints, ..Cell::default() };
         let mut connected = CellClient::connect(&cell, Some(config.clone()), ONCE).await;
         // One lost answer of the cluster's DNS outlasts an attempt, and says nothing of the cell.
@@ -89,6 +94,7 @@ impl CellLink {
             connected = CellClient::connect(&cell, Some(config), ONCE).await;
         }
         let mut cell = connected.map_err(|why| unreachable(why.to_string()))?;
+
         let access = timeout(ONCE.answer_timeout, cell.client.get_access(api::GetAccessRequest {})).await;
         let access = access.map_err(|_| unreachable("a member stopped answering".to_string()))?;
         let access = access.map_err(|status| unreachable(status.message().to_string()))?.into_inner();
@@ -126,6 +132,7 @@ impl CellLink {
             let voters = self.status.members.iter().filter(|member| !member.is_learner);
             urls = voters.flat_map(|member| member.client_urls.clone()).collect();
         }
+
         urls.retain(|url| url.starts_with("https://"));
         urls.sort();
         urls

@@ -36,14 +36,16 @@ fn entry(object: &TenantObject, tenant: &str) -> [String; 3] {
     [object.namespace().unwrap_or_default(), object.name_any(), tenant.to_string()]
 }
 
+fn entry_by_labels(tenant: &api::Tenant) -> [String; 3] {
+    let label = |name| tenant.labels.get(name).cloned().unwrap_or_default();
+    [label(NAMESPACE_LABEL), label(NAME_LABEL), tenant.name.clone()]
+}
+
 impl Listings {
     pub(crate) fn replace(&self, cell: &str, tenants: &[api::Tenant]) {
-        let entry = |tenant: &api::Tenant| {
-            let label = |name| tenant.labels.get(name).cloned().unwrap_or_default();
-            [label(NAMESPACE_LABEL), label(NAME_LABEL), tenant.name.clone()]
-        };
         let left = tenants.iter().filter(|tenant| has_left(tenant)).map(|tenant| tenant.name.clone()).collect();
-        let tenants = tenants.iter().filter(|tenant| is_hosted(tenant)).map(entry).collect();
+        let tenants = tenants.iter().filter(|tenant| is_hosted(tenant)).map(entry_by_labels).collect();
+
         let mut all = self.0.lock();
         let client_problems = all.remove(cell).map(|before| before.client_problems).unwrap_or_default();
         all.insert(cell.to_string(), CellListing { made: Instant::now(), tenants, left, client_problems });

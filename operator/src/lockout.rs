@@ -29,10 +29,12 @@ pub(crate) async fn ask<K: Resource<DynamicType = ()>>(
     if is_allowed(object, change_name) {
         return Ok(());
     }
+
     let (clients, _) = shut_out_by(&Members::of_client(cell).await?, change).await?;
     if clients.is_empty() {
         return Ok(());
     }
+
     let namespace = object.namespace().map(|name| format!(" -n {name}")).unwrap_or_default();
     let message = format!(
         "the change waits, because it would shut out connected clients: {}. {}. To go on regardless, run \

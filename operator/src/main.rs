@@ -87,6 +87,7 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
     if args.print_crds {
         return Ok(std::io::stdout().write_all(api::definitions().as_bytes())?);
     }
+
     let wanted = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|wanted| !wanted.is_empty());
     let filter = wanted.and_then(|wanted| EnvFilter::try_new(wanted).ok()).unwrap_or_else(|| EnvFilter::new("info"));
     let log = tracing_subscriber::fmt().json().flatten_event(true).with_span_list(false).with_current_span(false);
@@ -97,7 +98,9 @@ async fn run(args: OperatorArgs) -> anyhow::Result<()> {
     let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
     let operator = Arc::new(Operator::new(config.try_into()?, namespace, Duration::from_secs(args.resync_seconds)));
     let metrics = Arc::new(OperatorMetrics::of(Arc::clone(&operator.loads)));
-    let (supervisor, mut tasks) = (tenure_tasks::Supervisor::default(), tokio::task::JoinSet::new());
+
+    let supervisor = tenure_tasks::Supervisor::default();
+    let mut tasks = tokio::task::JoinSet::new();
     if let Some(address) = args.listen {
         let listener = listen(address).await.with_context(|| format!("listen on {address}"))?;
         supervisor.needed(&mut tasks, "metrics", Arc::clone(&metrics).serve(listener));

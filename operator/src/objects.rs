@@ -86,6 +86,7 @@ pub(crate) async fn apply<K: ApiObject>(
 ) -> Result<K, Problem> {
     remove_nulls(&mut wanted);
     let hash = ByteString(Sha256::digest(wanted.to_string()).to_vec());
+
     let metadata = &mut wanted["metadata"];
     let name = metadata["name"].as_str().unwrap_or_default().to_string();
     metadata["annotations"][APPLIED] = json!(hash);
@@ -97,6 +98,7 @@ pub(crate) async fn apply<K: ApiObject>(
     // Kubernetes creates an object whatever version is named, but changes none that has another.
     // So an object that somebody made just now stays as it is.
     metadata["resourceVersion"] = json!(found.as_ref().and_then(K::resource_version).unwrap_or("1".to_string()));
+
     match found {
         Some(found) if is_within(&wanted, &json!(found)) => Ok(found),
         _ => Ok(api.patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(wanted)).await?),

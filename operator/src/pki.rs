@@ -25,10 +25,11 @@ fn unusable(secret: &Secret, why: &str) -> Problem {
 pub(crate) fn certified_in(secret: &Secret) -> Result<Certified, Problem> {
     let key = PrivateKey::from_pem(&pem_in(secret, "tls.key")?);
     let key = key.map_err(|_| unusable(secret, "want an unencrypted private key in PEM in tls.key"))?;
-    Certified::new(&pem_in(secret, "tls.crt")?, key).map_err(|error| match matches!(error, SignError::OtherKey) {
-        true => unusable(secret, "tls.key is not the key of tls.crt"),
-        false => unusable(secret, "want a certificate in PEM in tls.crt"),
-    })
+    match Certified::new(&pem_in(secret, "tls.crt")?, key) {
+        Ok(certified) => Ok(certified),
+        Err(SignError::OtherKey) => Err(unusable(secret, "tls.key is not the key of tls.crt")),
+        Err(_) => Err(unusable(secret, "want a certificate in PEM in tls.crt")),
+    }
 }
 
 /// Returns the TLS settings of a gRPC client that shows `own` and trusts `ca_pem`.

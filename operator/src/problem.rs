@@ -47,10 +47,8 @@ impl From<kube::Error> for Problem {
 
 impl From<tonic::Status> for Problem {
     fn from(status: tonic::Status) -> Self {
-        Problem::new(
-            if is_unanswered(&status) { Reason::CellUnreachable } else { Reason::CellRefused },
-            status.message(),
-        )
+        let reason = if is_unanswered(&status) { Reason::CellUnreachable } else { Reason::CellRefused };
+        Problem::new(reason, status.message())
     }
 }
 
@@ -59,7 +57,10 @@ impl From<TransferError> for Problem {
         if error.kind() == FailureKind::Unfit {
             return Problem::new(Reason::CellUnfit, error.cause().to_string());
         }
-        error.status().cloned().map_or_else(|| Problem::new(Reason::CellRefused, error.to_string()), Problem::from)
+        match error.status() {
+            Some(status) => Problem::from(status.clone()),
+            None => Problem::new(Reason::CellRefused, error.to_string()),
+        }
     }
 }
 

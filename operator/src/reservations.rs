@@ -38,30 +38,35 @@ impl Reservations {
 
     /// Reads the status of all `Tenant`s, the first time that it is called.
     pub(crate) async fn load(&self, client: &Client) -> Result<(), Problem> {
-        let list = async || {
-            // An object that cannot be decoded must not stop the others.
-            let objects = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::erase::<TenantObject>(&()));
-            let mut params = ListParams::default().limit(PAGE_OBJECTS);
-            loop {
-                let page = objects.list(&params).await?;
-                for object in &page.items {
-                    self.renew(object, &TenantObjectStatus::deserialize(&object.data["status"]).unwrap_or_default(), 0);
-                }
-                params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-                if params.continue_token.is_none() {
-                    return Ok(());
-                }
+        self.loaded.get_or_try_init(|| self.renew_all(client)).await.copied()
+    }
+
+    async fn renew_all(&self, client: &Client) -> Result<(), Problem> {
+        // An object that cannot be decoded must not stop the others.
+        let objects = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::erase::<TenantObject>(&()));
+        let mut params = ListParams::default().limit(PAGE_OBJECTS);
+        loop {
+            let page = objects.list(&params).await?;
+            for object in &page.items {
+                let status = TenantObjectStatus::deserialize(&object.data["status"]).unwrap_or_default();
+                self.renew(object, &status, 0);
             }
-        };
-        self.loaded.get_or_try_init(list).await.copied()
+
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     /// Reserves room in the cell that the status leads to, or releases it. `source_bytes` is the
     /// size of a copy, if the caller knows it.
     pub(crate) fn renew(&self, object: &impl ResourceExt, status: &TenantObjectStatus, source_bytes: u64) {
-        let (key, mut all) = ((object.namespace(), object.name_any()), self.all.lock());
+        let key = (object.namespace(), object.name_any());
+        let mut all = self.all.lock();
         let copied_bytes = status.operation.as_ref().and_then(|of| of.total_bytes).unwrap_or(0).unsigned_abs();
         let known_bytes = all.remove(&key).map_or(0, |last| last.bytes).max(source_bytes).max(copied_bytes);
+
         let to = if status.name_in_cell.is_none() { &status.cell } else { &status.moving_to };
         if let Some(cell) = to.clone() {
             let bytes = status.usage.as_ref().map_or(known_bytes, |usage| usage.stored_bytes.unsigned_abs());
@@ -77,6 +82,7 @@ impl Reservations {
     pub(crate) fn arriving(&self, cell: &str, namespace: Option<&str>) -> (u64, u64) {
         let mut all = self.all.lock();
         all.retain(|_, of| of.renewed.elapsed() < self.lifetime);
+
         let is_meant = |own: &Option<String>| namespace.is_none() || own.as_deref() == namespace;
         let arriving = all.iter().filter(|((own, _), reservation)| reservation.cell == cell && is_meant(own));
         arriving.fold((0, 0), |(tenants, bytes), (_, reservation)| (tenants + 1, bytes + reservation.bytes))

@@ -23,7 +23,8 @@ impl ClientReturns {
         all.retain(|_, (_, since)| now_seconds - *since <= RETURN_SECONDS_MAX);
         let (highest, since) = all.entry(pod).or_insert((connections, now_seconds));
         if connections > *highest {
-            (*highest, *since) = (connections, now_seconds);
+            *highest = connections;
+            *since = now_seconds;
         }
         now_seconds - *since
     }

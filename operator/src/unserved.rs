@@ -47,6 +47,7 @@ impl Unserved {
             answers.add(&names, states, failures);
             answers.asked = Some((Instant::now(), names));
         }
+
         let states = answers.all.states.iter().filter(|state| object.is_named_in(&state.labels()));
         LostTenants { states: states.cloned().collect(), unread: answers.all.unread.clone() }
     }
@@ -60,6 +61,7 @@ impl Answers {
             self.all.states.retain(|old| states.iter().all(|new| new.stay.uid != old.stay.uid));
             states.append(&mut self.all.states);
         }
+
         self.read.extend(cells.iter().filter(|cell| !failures.contains_key(*cell)).cloned());
         let unread = failures.into_iter().find(|(cell, _)| !self.read.contains(cell)).map(|(_, why)| why);
         self.all = LostTenants { states, unread };
@@ -70,7 +72,8 @@ async fn ask(cells: Vec<CellClient>) -> (Vec<KnownState>, Failures) {
     let witnesses = Witnesses::of_cells(cells);
     match witnesses.ask::<TransferError>(None).await {
         Err(error) => {
-            (Vec::new(), witnesses.cells.iter().map(|cell| (cell.cell.name.clone(), error.to_string())).collect())
+            let failures = witnesses.cells.iter().map(|cell| (cell.cell.name.clone(), error.to_string()));
+            (Vec::new(), failures.collect())
         }
         Ok(evidence) => {
             let failures =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::Limits;
 use tenure_provisioner::limits;
@@ -44,19 +44,20 @@ fn field_of(limit: &TenantLimit) -> String {
 }
 
 pub(super) fn limits_schema(_: &mut SchemaGenerator) -> Schema {
-    let field = |limit| {
-        let schema = json!({
-            "description": format!("{}.", limits::help(limit)),
-            "x-kubernetes-int-or-string": true,
-            "maxLength": 24,
-            "x-kubernetes-validations": [{
-                "rule": "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')",
-                "message": "want a number above 0, such as 500, 20M or 1.5Gi, or none",
-            }],
-        });
-        (field_of(limit), schema)
-    };
-    json_schema!({ "type": "object", "properties": TENANT_LIMITS.iter().map(field).collect::<Map<_, _>>() })
+    let properties: Map<_, _> = TENANT_LIMITS.iter().map(|limit| (field_of(limit), limit_schema(limit))).collect();
+    json_schema!({ "type": "object", "properties": properties })
+}
+
+fn limit_schema(limit: &TenantLimit) -> Value {
+    json!({
+        "description": format!("{}.", limits::help(limit)),
+        "x-kubernetes-int-or-string": true,
+        "maxLength": 24,
+        "x-kubernetes-validations": [{
+            "rule": "type(self) == int ? self > 0 : self.matches('^(none|[0-9]+([.][0-9]+)?([kKMGT]|[KMGT]i)?B?)$')",
+            "message": "want a number above 0, such as 500, 20M or 1.5Gi, or none",
+        }],
+    })
 }
 
 /// Returns the limits as the admin API has them.
@@ -67,8 +68,10 @@ pub(crate) fn limits_of(fields: &BTreeMap<String, Amount>) -> Result<Limits, Pro
         let field = field_of(limit);
         let Some(text) = fields.get(&field).map(Amount::text) else { continue };
         let wrong = || invalid(format!("limits.{field} is {text}: want a number above 0 and below 2^64, or none"));
-        (limit.set)(&mut limits, Some(parse(&text).ok_or_else(wrong)?));
+        let amount = parse(&text).ok_or_else(wrong)?;
+        (limit.set)(&mut limits, Some(amount));
     }
+
     match (limits.request_bytes, limits.stored_bytes) {
         (Some(request), Some(stored @ 1..)) if request > stored => Err(invalid(format!(
             "limits.requestBytes ({request}) allows a write that limits.storedBytes ({stored}) cannot hold: change one"
@@ -81,14 +84,18 @@ pub(crate) fn limits_of(fields: &BTreeMap<String, Amount>) -> Result<Limits, Pro
 /// As a rate it also exempts the tenant from the rule for noisy neighbours, so a cell with any
 /// highest limit allows that only where it says so.
 fn objection(limit: &TenantLimit, limits: &Limits, highest: &BTreeMap<String, Amount>) -> Option<String> {
-    let (field, own) = (field_of(limit), (limit.get)(limits)?);
-    match highest.get(&field).map(Amount::text) {
-        Some(text) => parse(&text)
-            .filter(|most| *most > 0 && (own == 0 || own > *most))
-            .map(|_| format!("allows limits.{field} up to {text}: lower it")),
-        None => (is_exemption(limit, limits) && !highest.is_empty())
-            .then(|| format!("has maxLimits, so limits.{field} must not be none: remove it, or set a number")),
+    let field = field_of(limit);
+    let own = (limit.get)(limits)?;
+
+    if let Some(text) = highest.get(&field).map(Amount::text) {
+        let most = parse(&text)?;
+        if most > 0 && (own == 0 || own > most) {
+            return Some(format!("allows limits.{field} up to {text}: lower it"));
+        }
+    } else if is_exemption(limit, limits) && !highest.is_empty() {
+        return Some(format!("has maxLimits, so limits.{field} must not be none: remove it, or set a number"));
     }
+    None
 }
 
 fn is_exemption(limit: &TenantLimit, limits: &Limits) -> bool {

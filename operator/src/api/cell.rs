@@ -213,10 +213,9 @@ impl KeptTenants {
 impl WantedCapacity {
     /// Returns the most tenants, and the most bytes.
     pub(crate) fn bounds(&self) -> (Option<u64>, Option<u64>) {
-        (
-            self.tenants.map(|tenants| tenants.unsigned_abs().into()),
-            self.stored_bytes.as_deref().and_then(amount::parse),
-        )
+        let tenants = self.tenants.map(|tenants| tenants.unsigned_abs().into());
+        let stored_bytes = self.stored_bytes.as_deref().and_then(amount::parse);
+        (tenants, stored_bytes)
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod schema;
 pub(crate) mod secrets;
 pub(crate) mod tenant;
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, JSON};
 use kube::CustomResourceExt as _;
 use serde_json::json;
 
@@ -22,15 +22,17 @@ const GUARDS: [(&str, &str); 3] = [
 
 /// Returns the CustomResourceDefinitions in YAML.
 pub(crate) fn definitions() -> String {
-    let both = [cell::CellObject::crd(), tenant::TenantObject::crd()];
-    let both = both.map(|mut definition| {
-        definition.metadata.annotations =
-            Some(GUARDS.map(|(name, value)| (name.to_string(), value.to_string())).into());
-        // Helm and Flux take an object without a status for ready.
-        let schema = definition.spec.versions[0].schema.as_mut().and_then(|of| of.open_api_v3_schema.as_mut());
-        let status = schema.and_then(|of| of.properties.as_mut()?.get_mut("status")).expect("both have a status");
-        status.default = Some(JSON(json!({ "observedGeneration": -1 })));
-        serde_saphyr::to_string(&definition).expect("a definition is plain data")
-    });
+    let both = [cell::CellObject::crd(), tenant::TenantObject::crd()].map(yaml_of);
     format!("# Generated from operator/src/api by `make manifests`.\n{}", both.join("---\n"))
+}
+
+fn yaml_of(mut definition: CustomResourceDefinition) -> String {
+    definition.metadata.annotations = Some(GUARDS.map(|(name, value)| (name.to_string(), value.to_string())).into());
+
+    // Helm and Flux take an object without a status for ready.
+    let schema = definition.spec.versions[0].schema.as_mut().and_then(|of| of.open_api_v3_schema.as_mut());
+    let status = schema.and_then(|of| of.properties.as_mut()?.get_mut("status")).expect("both have a status");
+    status.default = Some(JSON(json!({ "observedGeneration": -1 })));
+
+    serde_saphyr::to_string(&definition).expect("a definition is plain data")
 }

@@ -58,9 +58,10 @@ impl WantedSecret {
     /// Returns the names of its Secrets. Cluster API has one for the client, and then one for the
     /// CA.
     pub(crate) fn names(&self) -> Vec<String> {
-        match self.form == Some(SecretForm::ClusterApi) {
-            true => ["apiserver-etcd-client", "etcd"].map(|purpose| format!("{}-{purpose}", self.name)).into(),
-            false => vec![self.name.clone()],
+        if self.form == Some(SecretForm::ClusterApi) {
+            ["apiserver-etcd-client", "etcd"].map(|purpose| format!("{}-{purpose}", self.name)).into()
+        } else {
+            vec![self.name.clone()]
         }
     }
 }

@@ -350,9 +350,13 @@ impl TenantObject {
     /// Returns the tenant's name in its cell, a DNS label. That of a new tenant ends with the whole
     /// UID, so no other object ever creates it.
     pub(crate) fn name_in_cell(&self) -> String {
-        self.status.as_ref().and_then(|status| status.name_in_cell.clone()).unwrap_or_else(|| {
-            format!("{:.30}-{}", self.name_any().replace('.', "-"), self.uid().unwrap_or_default().replace('-', ""))
-        })
+        if let Some(name) = self.status.as_ref().and_then(|status| status.name_in_cell.clone()) {
+            return name;
+        }
+
+        let name = self.name_any().replace('.', "-");
+        let uid = self.uid().unwrap_or_default().replace('-', "");
+        format!("{name:.30}-{uid}")
     }
 
     /// Returns the labels by which an object of this namespace and name finds the tenant.
@@ -379,6 +383,7 @@ impl TenantObject {
             |(name, value): (&String, &String)| (name.clone(), plain_label(name, value).unwrap_or(value.clone()));
         // Ours come last, so that they replace others of their names.
         let mut labels: HashMap<_, _> = self.spec.labels.iter().map(plain).chain(self.owner_labels()).collect();
+
         labels.remove(STAND_IN_LABEL);
         labels.remove(OPERATOR_SUSPENSION_LABEL);
         labels.retain(|name, _| !is_label_of_stop(name));
@@ -387,9 +392,14 @@ impl TenantObject {
         labels.remove(ANCHOR_LABEL);
         labels.remove(LEFT_LABEL);
         labels.remove(ERASED_LABEL);
+
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {
-            labels.extend(value.filter(|_| labels.len() < LABELS_MAX).map(|value| (name.to_string(), value)));
+            if let Some(value) = value
+                && labels.len() < LABELS_MAX
+            {
+                labels.insert(name.to_string(), value);
+            }
         }
         labels
     }

@@ -42,9 +42,11 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) {
     metrics.is_leader.store(true, Ordering::Relaxed);
+
     let labelled = |label| watcher::Config::default().labels(label);
     let cell_of = |pod: PartialObjectMeta<Pod>| pod.labels().get(CELL_LABEL).map(|cell| ObjectRef::new(cell));
     let cells = of_kind::<CellObject>(&operator).watches(operator.own_api(), labelled(CELL_LABEL), cell_of);
+
     let secrets = operator.cluster_api::<PartialObjectMeta<Secret>>();
     let cell_changes = unfold(Arc::clone(&operator), |operator| async {
         operator.cell_changes.notified().await;
@@ -61,6 +63,7 @@ pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) 
     };
     let store_changes = changes_of(planes::of_kind(&operator, "DataStore"), OWNER_LABEL).filter_map(tenant_of);
     let tenants = tenants.reconcile_all_on(cell_changes).reconcile_on(job_changes).reconcile_on(store_changes);
+
     let namespaces = changes_of(operator.cluster_api::<PartialObjectMeta<Namespace>>(), SUSPENDED_LABEL);
     tokio::join!(
         namespaces.for_each(async |_| operator.cell_changes.notify_one()),
@@ -99,25 +102,30 @@ async fn drive<K, F>(
 {
     let backoffs = Arc::new(Mutex::new(Backoffs { max: operator.resync, failed: HashMap::new() }));
     let look = |object: Arc<K>, operator| {
-        let (backoffs, metrics) = (Arc::clone(&backoffs), Arc::clone(metrics));
+        let backoffs = Arc::clone(&backoffs);
+        let metrics = Arc::clone(metrics);
         async move {
             let began = Instant::now();
             let reconciled = Problem::catching("reconcile", Box::pin(reconcile(operator, Arc::clone(&object))));
             let outcome = tokio::time::timeout(LOOK_TIMEOUT, reconciled).await;
             let outcome = outcome.unwrap_or_else(|_| Err(Problem::new(Reason::TimedOut, "the next attempt goes on")));
-            let (kind, name) = (K::kind(&()).to_string(), object.name_any());
+
+            let kind = K::kind(&()).to_string();
+            let name = object.name_any();
             let reason = outcome.as_ref().map_or_else(|problem| problem.reason.as_str(), |_| "OK");
-            if let Some(Problem { message, .. }) =
-                outcome.as_ref().err().filter(|problem| problem.reason != Reason::Outdated)
+            if let Err(Problem { reason: cause, message }) = &outcome
+                && *cause != Reason::Outdated
             {
                 tracing::warn!(kind, namespace = object.namespace(), name, reason, message);
             }
             metrics.count(kind, reason, began.elapsed());
+
             let pause = backoffs.lock().after(object.uid().unwrap_or_default(), outcome.ok());
             // Objects that were created together are spread over time.
             Ok::<_, Infallible>(Action::requeue(pause.mul_f64(rand::random_range(0.8..1.0))))
         }
     };
+
     let mut results = controller.run(look, |_, never, _| match *never {}, Arc::clone(operator)).boxed_local();
     while let Some(result) = results.next().await {
         if let Err(controller::Error::QueueError(error)) = result {
@@ -139,6 +147,7 @@ impl Backoffs {
         if let Some(wanted) = wanted {
             return wanted.clamp(BACKOFF_MIN, self.max);
         }
+
         // Objects that are gone get no further look.
         self.failed.retain(|_, (_, began)| began.elapsed() < self.max * 10);
         let pause = last.map_or(BACKOFF_MIN, |(pause, _)| self.max.min(pause * 2));

@@ -39,6 +39,7 @@ impl Candidate {
     pub(crate) async fn lead(&mut self, work: impl Future<Output = ()>) {
         let mut held_at = self.hold().await;
         tracing::info!(identity = self.identity, "this operator leads");
+
         let renewals = async {
             loop {
                 let deadline = held_at + self.duration() * 2 / 3;
@@ -74,7 +75,9 @@ impl Candidate {
         if lease.resource_version() != self.seen.0 {
             self.seen = (lease.resource_version(), Instant::now());
         }
-        let (spec, now) = (lease.spec.get_or_insert_default(), Some(MicroTime(Timestamp::now())));
+
+        let spec = lease.spec.get_or_insert_default();
+        let now = Some(MicroTime(Timestamp::now()));
         if spec.holder_identity.as_ref() != Some(&self.identity) {
             let duration = Duration::from_secs(spec.lease_duration_seconds.unwrap_or(0).unsigned_abs().into());
             if spec.holder_identity.is_some() && self.seen.1.elapsed() < duration {
@@ -84,7 +87,10 @@ impl Candidate {
             spec.lease_transitions = Some(spec.lease_transitions.map_or(0, |count| count.saturating_add(1)));
             spec.acquire_time.clone_from(&now);
         }
-        (spec.renew_time, spec.lease_duration_seconds) = (now, Some(self.lease_seconds.into()));
+
+        spec.renew_time = now;
+        spec.lease_duration_seconds = Some(self.lease_seconds.into());
+
         match lease.metadata.name.replace(MANAGER.to_string()) {
             None => self.leases.create(&PostParams::default(), &lease).await?,
             Some(_) => self.leases.replace(MANAGER, &PostParams::default(), &lease).await?,

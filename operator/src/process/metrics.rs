@@ -33,12 +33,14 @@ pub(crate) async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if !address.ip().is_unspecified() {
         return TcpListener::bind(address).await;
     }
+
     let both = TcpSocket::new_v6().and_then(|socket| {
         set_ipv6_v6only(&socket, false)?;
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv6Addr::UNSPECIFIED, address.port()).into())?;
         socket.listen(1_024)
     });
+
     // Systems refuse IPv6 with many different errors. Any other cause recurs with IPv4, except a
     // port that is in use for IPv6 alone.
     match both {
@@ -66,6 +68,7 @@ impl OperatorMetrics {
 
     pub(super) fn count(&self, kind: String, result: &'static str, took: Duration) {
         *self.reconciles.lock().entry((kind.clone(), result)).or_default() += 1;
+
         let mut durations = self.durations.lock();
         let (buckets, sum) = durations.entry(kind).or_default();
         *sum += took;
@@ -84,6 +87,7 @@ impl OperatorMetrics {
                 sleep(Duration::from_millis(100)).await;
                 continue;
             };
+
             let metrics = Arc::clone(&self);
             let service = service_fn(move |request| std::future::ready(metrics.respond(request.uri().path())));
             let served = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
@@ -112,6 +116,7 @@ impl OperatorMetrics {
         for ((kind, result), count) in self.reconciles.lock().iter() {
             text += &format!("tenure_operator_reconciles_total{{kind=\"{kind}\",result=\"{result}\"}} {count}\n");
         }
+
         const NAME: &str = "tenure_operator_reconcile_duration_seconds";
         text += &format!("# HELP {NAME} Time of a reconcile, without the copies and moves that it starts.\n");
         text += &format!("# TYPE {NAME} histogram\n");
@@ -120,9 +125,11 @@ impl OperatorMetrics {
                 let most = if most.is_finite() { most.to_string() } else { "+Inf".to_string() };
                 text += &format!("{NAME}_bucket{{kind=\"{kind}\",le=\"{most}\"}} {count}\n");
             }
-            let (sum, [.., count]) = (sum.as_secs_f64(), buckets);
+            let sum = sum.as_secs_f64();
+            let [.., count] = buckets;
             text += &format!("{NAME}_sum{{kind=\"{kind}\"}} {sum}\n{NAME}_count{{kind=\"{kind}\"}} {count}\n");
         }
+
         text + &self.loads.text()
     }
 }
