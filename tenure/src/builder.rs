@@ -296,7 +296,7 @@ impl Builder {
     /// A member of several keeps its URL. If the others cannot reach it because that has changed,
     /// the start fails with [`ErrorKind::Invalid`] after ten seconds.
     pub async fn start(self) -> Result<Tenure> {
-        let patience = self.patience.filter(|_| !self.forces_new_cell);
+        let patience = if self.forces_new_cell { None } else { self.patience };
         SharedMember::start(self.settings()?, None, patience).await.map(Tenure)
     }
 

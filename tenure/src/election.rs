@@ -66,7 +66,7 @@ impl Client {
     async fn stand(&self, name: Bytes, value: Bytes, ttl: Duration) -> Result<Option<Leader>> {
         let standing = Arc::<Standing>::default();
         let (wanted, withdrawn) = oneshot::channel();
-        self.member.life.enter(|parts| {
+        self.member.thread.enter(|parts| {
             let leases = self.leases(parts.cell.clone());
             let candidate = Candidate { leases, name, value, ttl, standing: Arc::clone(&standing) };
             tenure_tasks::spawn("campaign", candidate.run(withdrawn));
@@ -239,7 +239,7 @@ struct Standing {
 impl Standing {
     async fn loss(&self, client: &Client) -> Error {
         let (Ok(why) | Err(why)) = client.member.unless_ended(self.lost.wait()).await.cloned();
-        client.member.life.explain(why)
+        client.member.thread.explain(why)
     }
 }
 

@@ -77,7 +77,7 @@ impl Status {
 impl Tenure {
     /// Returns the id of this member. [`Tenure::status`] has an example.
     pub fn id(&self) -> MemberId {
-        MemberId(self.0.life.member_id.get().copied().unwrap_or_default())
+        MemberId(self.0.thread.member_id.get().copied().unwrap_or_default())
     }
 
     /// Returns the leader and this member's health, without asking other members.
@@ -89,7 +89,7 @@ impl Tenure {
     /// # Ok(()) }
     /// ```
     pub fn status(&self) -> Result<Status> {
-        self.0.life.enter(|parts| Status::of(&parts.cell))
+        self.0.thread.enter(|parts| Status::of(&parts.cell))
     }
 
     /// Waits until the status differs from `known`, and returns it. It looks ten times a second.

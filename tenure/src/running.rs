@@ -19,15 +19,15 @@ use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
 use crate::known_leases::KnownLeases;
-use crate::life::{Life, Parts};
 use crate::majority::await_set_up;
+use crate::member_thread::{MemberThread, Parts};
 
 /// Pause before a step is repeated that the member could not take.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Only the host owns this, never a task of the member. Dropping it ends the member.
 pub(crate) struct SharedMember {
-    pub(crate) life: Arc<Life>,
+    pub(crate) thread: Arc<MemberThread>,
     pub(crate) leases: Arc<KnownLeases>,
 }
 
@@ -56,28 +56,28 @@ impl SharedMember {
         temporary: Option<Throwaway>,
         patience: Option<Duration>,
     ) -> Result<Arc<Self>> {
-        let life = Life::begin(settings, temporary, patience).await?;
-        let member = SharedMember { life, leases: Arc::default() };
+        let thread = MemberThread::begin(settings, temporary, patience).await?;
+        let member = SharedMember { thread, leases: Arc::default() };
         tokio::select! {
             biased;
-            _ = member.life.serves.wait() => {}
-            _ = member.life.closed.wait() => return Err(member.ended().await),
+            _ = member.thread.serves.wait() => {}
+            _ = member.thread.closed.wait() => return Err(member.ended().await),
         }
         Ok(Arc::new(member))
     }
 
     /// Returns whether the host takes this member's own copy when there is no majority.
     pub(crate) fn serves_own_copy(&self) -> bool {
-        self.life.patience.is_some()
+        self.thread.patience.is_some()
     }
 
     pub(crate) async fn stop(&self, why: Error) {
-        self.life.end_with(why);
-        self.life.closed.wait().await;
+        self.thread.end_with(why);
+        self.thread.closed.wait().await;
     }
 
     pub(crate) async fn ended(&self) -> Error {
-        self.life.end.wait().await.clone()
+        self.thread.end.wait().await.clone()
     }
 
     /// Runs a call until it returns, the host drops it, or the member ends.
@@ -113,7 +113,7 @@ impl SharedMember {
     async fn run<T: Send + 'static>(&self, call: impl FnOnce(&Parts) -> BoxFuture<'static, Result<T>>) -> Result<T> {
         // A loop of calls that never wait must not starve the host's other tasks.
         tokio::task::coop::consume_budget().await;
-        let begun = self.life.enter(|parts| {
+        let begun = self.thread.enter(|parts| {
             let mut call = call(parts);
             match call.as_mut().now_or_never() {
                 Some(result) => Either::Left(result),
@@ -121,7 +121,7 @@ impl SharedMember {
             }
         })?;
         match begun {
-            Either::Left(result) => result.map_err(|error| self.life.explain(error)),
+            Either::Left(result) => result.map_err(|error| self.thread.explain(error)),
             Either::Right(mut task) => self.join(&mut task).await,
         }
     }
@@ -133,7 +133,8 @@ impl SharedMember {
         F: Future<Output = Result<()>> + Send + 'static,
     {
         let (sender, items) = mpsc::channel(1);
-        let task = self.life.enter(|parts| Task(tenure_tasks::spawn("stream", feed(parts.cell.clone(), Feed(sender)))));
+        let task =
+            self.thread.enter(|parts| Task(tenure_tasks::spawn("stream", feed(parts.cell.clone(), Feed(sender)))));
         let stream = stream::try_unfold((task, items, Arc::clone(self)), |(task, mut items, member)| async move {
             let mut task = task?;
             match member.unless_ended(items.recv()).await? {
@@ -146,7 +147,7 @@ impl SharedMember {
 
     async fn join<T>(&self, task: &mut Task<T>) -> Result<T> {
         let joined = self.unless_ended(&mut task.0).await?;
-        joined.map_err(Error::of).flatten().map_err(|error| self.life.explain(error))
+        joined.map_err(Error::of).flatten().map_err(|error| self.thread.explain(error))
     }
 
     /// Waits for something that owns nothing of the member.
@@ -166,6 +167,6 @@ async fn after_set_up<T>(cell: Cell, call: BoxFuture<'static, Result<T>>) -> Res
 
 impl Drop for SharedMember {
     fn drop(&mut self) {
-        self.life.abandon();
+        self.thread.abandon();
     }
 }

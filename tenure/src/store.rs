@@ -87,7 +87,7 @@ impl Tenure {
     /// Returns the TCP addresses on which clients are served, in the order in which they were
     /// added. For port 0 they have the port that the system chose.
     pub fn addresses(&self) -> &[SocketAddr] {
-        self.0.life.addresses.get().map_or(&[], Vec::as_slice)
+        self.0.thread.addresses.get().map_or(&[], Vec::as_slice)
     }
 
     /// Waits until the member ends, and returns an error whose [`end`](Error::end) says why. A
@@ -107,7 +107,7 @@ impl Tenure {
 
     /// Returns `None` if the majority is to be asked instead.
     fn read_own_copy<T>(&self, read: impl FnOnce(&Cell) -> T) -> Result<Option<T>> {
-        self.0.life.enter(|parts| (self.0.serves_own_copy() && is_cut_off(&parts.cell)).then(|| read(&parts.cell)))
+        self.0.thread.enter(|parts| (self.0.serves_own_copy() && is_cut_off(&parts.cell)).then(|| read(&parts.cell)))
     }
 
     /// Also returns whether the tenant is new.
@@ -163,6 +163,6 @@ async fn delete(cell: Cell, tenant: Tenant) -> Result<()> {
 
 impl fmt::Debug for Tenure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Tenure({:x})", self.0.life.member_id.get().unwrap_or(&0))
+        write!(f, "Tenure({:x})", self.0.thread.member_id.get().unwrap_or(&0))
     }
 }

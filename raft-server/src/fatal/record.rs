@@ -232,7 +232,7 @@ impl DeathRecord {
     pub(crate) fn begin_life(&self, applied_index: u64, last_index: u64) {
         let findings = self.findings.lock();
         let still_waits = findings.fatal.iter().any(|fatal| fatal.index > applied_index);
-        let bound = findings.reached_index.filter(|_| still_waits).unwrap_or(last_index);
+        let bound = if still_waits { findings.reached_index.unwrap_or(last_index) } else { last_index };
         self.reached_before.fetch_min(bound.min(last_index), Ordering::Relaxed);
     }
 

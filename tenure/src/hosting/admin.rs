@@ -28,7 +28,7 @@ impl Tenure {
     /// # Ok(()) }
     /// ```
     pub fn metrics(&self) -> Result<String> {
-        self.0.life.enter(|parts| parts.services.metrics())
+        self.0.thread.enter(|parts| parts.services.metrics())
     }
 
     /// Runs a procedure on a connection of its own.

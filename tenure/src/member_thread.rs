@@ -1,9 +1,9 @@
-//! The life of a member: on a thread and a runtime of its own, from its start until its directory
+//! The thread on which a member runs with a runtime of its own, from its start until its directory
 //! is free.
 //!
-//! What must hold: only [`Life::parts`] and the tasks of that runtime own anything of the member.
-//! So no handle or future that the host keeps can hold the directory open. And no member outlives
-//! the beginning of the host's `exit`, which destroys what the engine's threads use.
+//! What must hold: only [`MemberThread::parts`] and the tasks of that runtime own anything of the
+//! member. So no handle or future that the host keeps can hold the directory open. And no member
+//! outlives the beginning of the host's `exit`, which destroys what the engine's threads use.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -44,7 +44,7 @@ const IN_USE_RETRIES: usize = 10;
 const IN_USE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The members of this process that are not closed yet.
-static OPEN: Mutex<Vec<Arc<Life>>> = Mutex::new(Vec::new());
+static OPEN: Mutex<Vec<Arc<MemberThread>>> = Mutex::new(Vec::new());
 static ONE_HAS_CLOSED: Condvar = Condvar::new();
 
 /// The id of the process that has those members, and whether it has called `exit`.
@@ -60,7 +60,7 @@ pub(crate) struct Parts {
 }
 
 #[derive(Default)]
-pub(crate) struct Life {
+pub(crate) struct MemberThread {
     data_dir: PathBuf,
     /// How long the start waits for a majority before the member serves its own copy.
     pub(crate) patience: Option<Duration>,
@@ -76,21 +76,23 @@ pub(crate) struct Life {
     pub(crate) closed: SetOnce<()>,
 }
 
-impl Life {
+impl MemberThread {
     /// Starts the member's thread. It removes `temporary` at its end.
     pub(crate) async fn begin(
         settings: Embedded,
         temporary: Option<Throwaway>,
         patience: Option<Duration>,
-    ) -> Result<Arc<Life>> {
-        let life = Arc::new(Life { data_dir: settings.data_dir.clone(), patience, ..Life::default() });
-        for earlier in life.others_in_directory() {
+    ) -> Result<Arc<MemberThread>> {
+        let member =
+            Arc::new(MemberThread { data_dir: settings.data_dir.clone(), patience, ..MemberThread::default() });
+        for earlier in member.others_in_directory() {
             if earlier.end.initialized() {
                 earlier.closed.wait().await;
             }
         }
-        life.claim_directory()?;
-        let own = Arc::clone(&life);
+
+        member.claim_directory()?;
+        let own = Arc::clone(&member);
         let thread = tenure_tasks::spawn_thread("tenure", move || {
             if let Err(panicked) = tenure_tasks::catch("tenure", || own.run(&settings)) {
                 own.end_with(Error::ended(End::Fault, panicked));
@@ -98,12 +100,12 @@ impl Life {
             drop((settings, temporary));
             own.release_directory();
         });
-        thread.inspect_err(|_| life.release_directory()).map_err(no_threads)?;
-        Ok(life)
+        thread.inspect_err(|_| member.release_directory()).map_err(no_threads)?;
+        Ok(member)
     }
 
-    fn others_in_directory(&self) -> Vec<Arc<Life>> {
-        let is_other = |other: &&Arc<Life>| other.data_dir == self.data_dir && !std::ptr::eq(&***other, self);
+    fn others_in_directory(&self) -> Vec<Arc<MemberThread>> {
+        let is_other = |other: &&Arc<MemberThread>| other.data_dir == self.data_dir && !std::ptr::eq(&***other, self);
         OPEN.lock().iter().filter(is_other).cloned().collect()
     }
 
@@ -243,7 +245,7 @@ impl Life {
     /// remove the directory, and the engine must not be writing then.
     pub(crate) fn abandon(&self) {
         self.end_at_once();
-        let is_open = |open: &mut Vec<Arc<Life>>| open.iter().any(|other| std::ptr::eq(&**other, self));
+        let is_open = |open: &mut Vec<Arc<MemberThread>>| open.iter().any(|other| std::ptr::eq(&**other, self));
         ONE_HAS_CLOSED.wait_while_for(&mut OPEN.lock(), is_open, DROP_TIMEOUT);
     }
 
