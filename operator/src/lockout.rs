@@ -2,7 +2,7 @@
 
 use kube::{Resource, ResourceExt as _};
 use tenure_provisioner::fleet::CellClient;
-use tenure_provisioner::fleet::census::some_of;
+use tenure_provisioner::fleet::client_list::some_of;
 use tenure_provisioner::fleet::lockout::{AccessChange, shut_out_by};
 use tenure_provisioner::fleet::members::Members;
 

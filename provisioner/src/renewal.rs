@@ -14,7 +14,7 @@ use tenure_x509::files::{certificates, certificates_of, explain, read_pem};
 
 use crate::cells::{CellsError, Reached, find};
 use crate::credentials::{CA_CERT, CLIENT_CERT, FLAGS, of_tenant_in};
-use crate::fleet::census::Census;
+use crate::fleet::client_list::ClientList;
 use crate::fleet::features::empty_if_unknown;
 use crate::fleet::members::Members;
 use crate::fleet::{Residence, call};
@@ -115,7 +115,7 @@ impl HeldCredentials {
 
         let former = remnants(fleet.to_vec(), &tenant).await?.into_iter().map(|(cell, _)| cell);
         let cells = Vec::from_iter(former.chain([home.clone()]));
-        let client_list = Census::of(&Members::of(&home.cell).await?, &self.tenant).await?;
+        let client_list = ClientList::of(&Members::of(&home.cell).await?, &self.tenant).await?;
         let endpoints = client_list.tenants.get(&self.tenant).map(|of| of.endpoints.clone());
         let need = match self.need(&home.status, &cells, endpoints) {
             Renewal::Current if wish.is_forced => Renewal::Due("--force"),

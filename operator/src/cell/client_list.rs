@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::known_client::Risk;
-use tenure_provisioner::fleet::census::{Census, some_of};
+use tenure_provisioner::fleet::client_list::{ClientList, some_of};
 use tenure_provisioner::fleet::labels::IDLE_LABEL;
 use tenure_provisioner::fleet::members::Members;
 
@@ -15,7 +15,7 @@ pub(super) async fn client_problems(
     members: &Members,
     tenants: &[api::Tenant],
 ) -> Result<HashMap<String, Problem>, Problem> {
-    let census = Census::of(members, "").await?;
+    let client_list = ClientList::of(members, "").await?;
     let crowded = members.crowded().next().map(|member| {
         let message =
             format!("member {} has nearly all the connections that it can take: run tenurectl check", member.name);
@@ -23,14 +23,14 @@ pub(super) async fn client_problems(
     });
 
     let of_tenant = |tenant: &api::Tenant| {
-        let own = of_clients(&census, &tenant.name).or_else(|| of_lost_clients(&census, tenant));
+        let own = of_clients(&client_list, &tenant.name).or_else(|| of_lost_clients(&client_list, tenant));
         Some((tenant.name.clone(), own.or_else(|| crowded.clone())?))
     };
     Ok(tenants.iter().filter_map(of_tenant).collect())
 }
 
-fn of_lost_clients(census: &Census, tenant: &api::Tenant) -> Option<Problem> {
-    if !census.has_lost_clients(tenant) {
+fn of_lost_clients(client_list: &ClientList, tenant: &api::Tenant) -> Option<Problem> {
+    if !client_list.has_lost_clients(tenant) {
         return None;
     }
 
@@ -41,8 +41,8 @@ fn of_lost_clients(census: &Census, tenant: &api::Tenant) -> Option<Problem> {
     Some(Problem::new(Reason::ClientsLost, message))
 }
 
-fn of_clients(census: &Census, tenant: &str) -> Option<Problem> {
-    let at_risk = || census.clients_of(tenant).iter().filter(|client| client.is_at_risk());
+fn of_clients(client_list: &ClientList, tenant: &str) -> Option<Problem> {
+    let at_risk = || client_list.clients_of(tenant).iter().filter(|client| client.is_at_risk());
     let worst = at_risk().map(|client| client.seen.risk()).max()?;
     let reason = if worst == Risk::Refused { Reason::ClientsRefused } else { Reason::CertificateEnds };
 

@@ -12,7 +12,7 @@ use tenure_admin_api::v1::known_client::{Risk, Way};
 use tenure_x509::files::certificates_of;
 use tenure_x509::{Certificate, Purpose, Roots};
 
-use super::census::{Census, SeenClient};
+use super::client_list::{ClientList, SeenClient};
 use super::error::CellsError;
 use super::members::Members;
 
@@ -53,12 +53,12 @@ pub enum AccessChange<'a> {
 /// Returns the connected clients that would not get in after a change, and the number of members
 /// that cannot tell.
 pub async fn shut_out_by(members: &Members, change: AccessChange<'_>) -> Result<(Vec<SeenClient>, usize), CellsError> {
-    let Census { mut clients, older_members, .. } = Census::of(members, change.tenant()).await?;
+    let ClientList { mut clients, older_members, .. } = ClientList::of(members, change.tenant()).await?;
     if matches!(change, AccessChange::SignWithNextCa { .. } | AccessChange::DropCa { .. }) {
         // Members send chains for only one tenant at a time.
         clients.retain(SeenClient::is_connected);
         for tenant in BTreeSet::from_iter(std::mem::take(&mut clients).into_iter().map(|client| client.tenant)) {
-            clients.extend(Census::of(members, &tenant).await?.clients);
+            clients.extend(ClientList::of(members, &tenant).await?.clients);
         }
     }
 
@@ -78,7 +78,7 @@ pub async fn left_behind(
     let mut missing = Vec::new();
     for _ in 0..RETURN_LOOKS {
         tokio::time::sleep(RETURN_PAUSE).await;
-        let now = Census::of(members, tenant).await?.clients;
+        let now = ClientList::of(members, tenant).await?.clients;
 
         let refused = now.iter().filter(|of| of.seen.serial == revoked.serial && of.seen.refusal_cause == "revoked");
         let refused = Vec::from_iter(refused.cloned());

@@ -7,10 +7,10 @@ pub mod address;
 #[doc(hidden)]
 pub mod blockage;
 pub(crate) mod cell;
-#[doc(hidden)]
-pub mod census;
 pub mod check;
 mod client;
+#[doc(hidden)]
+pub mod client_list;
 #[doc(hidden)]
 pub mod cluster_version;
 pub(crate) mod error;

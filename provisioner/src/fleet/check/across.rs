@@ -163,7 +163,7 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
         return Some(Finding::problem("forwarding", what, home.settle()));
     }
 
-    let listed = home.cell.census.tenants.get(name).map(|of| of.member_endpoints.clone());
+    let listed = home.cell.client_list.tenants.get(name).map(|of| of.member_endpoints.clone());
     let present = listed.unwrap_or_else(|| home.cell.member_urls());
     let named = present.iter().filter(|url| residence.proxied_to().contains(url)).count();
     let what = match named {

@@ -12,7 +12,7 @@ use super::finding::Finding;
 use super::operated::CellChange;
 use super::report::CellReport;
 use crate::fleet::address::{AddressFailure, failure_at};
-use crate::fleet::census::{SeenClient, some_of};
+use crate::fleet::client_list::{SeenClient, some_of};
 use crate::fleet::hosted::OBJECT_NAME_LABEL;
 
 /// A client with this many connections has one to each member that it knows.
@@ -41,7 +41,8 @@ pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
 async fn of_member_url(cell: &CellReport, member: &Member) -> Option<Finding> {
     let url = https_url_of(member)?;
     let is_up = cell.members.iter().any(|answering| answering.id == member.id);
-    if !is_up || since_ms(cell, member) == 0 || cell.census.clients.iter().any(|client| client.has_called([&url])) {
+    if !is_up || since_ms(cell, member) == 0 || cell.client_list.clients.iter().any(|client| client.has_called([&url]))
+    {
         return None;
     }
 
@@ -71,7 +72,7 @@ fn https_url_of(member: &Member) -> Option<String> {
 /// The network may keep this machine from an address that works. So silence there is a problem only
 /// if clients came by that address, and all have gone.
 async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
-    let clients = || cell.census.clients.iter().filter(|client| client.seen.way() != Way::Proxied);
+    let clients = || cell.client_list.clients.iter().filter(|client| client.seen.way() != Way::Proxied);
     if clients().any(|client| client.is_connected() && client.has_called([url])) {
         return None;
     }
@@ -104,11 +105,11 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
         }
     };
 
-    let recorded = &cell.census.addresses_since_ms;
+    let recorded = &cell.client_list.addresses_since_ms;
     let present = cell.member_urls();
     let has_former = recorded.keys().any(|url| !present.contains(url));
     for tenant in cell.tenants.iter().flatten() {
-        let clients = cell.census.clients_of(&tenant.name).iter();
+        let clients = cell.client_list.clients_of(&tenant.name).iter();
         for client in clients.filter(|client| client.is_connected() && client.seen.way() != Way::Proxied) {
             let called = &client.seen.called;
             let calls_member = client.seen.way() == Way::OwnListener
@@ -129,7 +130,7 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
     // The operator writes addresses without a new certificate.
     for tenant in cell.served().filter(|of| cell.stable_urls.is_empty() && !of.labels.contains_key(OBJECT_NAME_LABEL)) {
         let Some(newest) = cell.unconnected.get(&tenant.name) else { continue };
-        let seen = cell.census.clients_of(&tenant.name);
+        let seen = cell.client_list.clients_of(&tenant.name);
         judge(format!("{:?}, which has no connection now,", tenant.name), has_former, &|member| {
             newest.not_before_ms >= since_ms(cell, member) || seen.iter().any(|of| of.reached.contains_key(&member.id))
         });
@@ -154,7 +155,7 @@ fn of_changed_members(cell: &CellReport, clients: &[String], is_problem: bool) -
 
 /// Returns when the cell got a member's address. 0: it has always had it.
 fn since_ms(cell: &CellReport, member: &Member) -> i64 {
-    member.client_urls.iter().filter_map(|url| cell.census.addresses_since_ms.get(url)).copied().min().unwrap_or(0)
+    member.client_urls.iter().filter_map(|url| cell.client_list.addresses_since_ms.get(url)).copied().min().unwrap_or(0)
 }
 
 fn knows(cell: &CellReport, client: &SeenClient, member: &Member) -> bool {
@@ -183,7 +184,7 @@ mod tests {
         let new = Member { id: 2, client_urls: vec!["https://new:2379".to_string()], ..Member::default() };
         let mut cell = CellReport::default();
         cell.members.push(GetMemberResponse { id: 2, ..Default::default() });
-        cell.census.addresses_since_ms.insert(new.client_urls[0].clone(), 1_000);
+        cell.client_list.addresses_since_ms.insert(new.client_urls[0].clone(), 1_000);
         for (at_old, at_new, wanted) in [(62, 0, false), (62, 1, false), (62, 60, true), (1, 0, true)] {
             let mut client = SeenClient::default();
             client.seen.not_before_ms = 2_000;

@@ -10,7 +10,7 @@ use tenure_admin_api::v1::{GetMemberResponse, Tenant};
 use super::finding::Finding;
 use super::operated::{CellChange, tenant_object};
 use super::report::CellReport;
-use crate::fleet::census::{SeenClient, some_of};
+use crate::fleet::client_list::{SeenClient, some_of};
 use crate::fleet::labels::{ERASED_LABEL, IDLE_LABEL};
 use crate::fleet::life::{Evidence, has_ca_of};
 use crate::fleet::members::is_crowded;
@@ -43,7 +43,7 @@ fn with_risk(client: &SeenClient) -> String {
 }
 
 fn of_risks(cell: &CellReport) -> Vec<Finding> {
-    let mut at_risk = Vec::from_iter(cell.census.clients.iter().filter(|client| client.is_at_risk()));
+    let mut at_risk = Vec::from_iter(cell.client_list.clients.iter().filter(|client| client.is_at_risk()));
     at_risk.sort_by_key(|client| client.seen.not_after_ms);
 
     let mut by_risk = BTreeMap::<Risk, Vec<String>>::new();
@@ -79,7 +79,7 @@ fn of_risk(cell: &CellReport, risk: Risk, clients: &[String]) -> Finding {
 
 /// Whatever keeps a tenant's clients out, and whether or not a member has seen them try.
 fn of_deserted(cell: &CellReport) -> Option<Finding> {
-    let deserted = Vec::from_iter(cell.served().filter(|tenant| cell.census.has_lost_clients(tenant)));
+    let deserted = Vec::from_iter(cell.served().filter(|tenant| cell.client_list.has_lost_clients(tenant)));
     let first = deserted.first()?;
 
     let run = format!("run {}", cell.command(&format!("tenant labels {} {IDLE_LABEL}=true", first.name)));
@@ -108,7 +108,7 @@ fn of_deserted(cell: &CellReport) -> Option<Finding> {
 
 /// Notes the clients that connect now and then, and have not come with a later certificate.
 fn of_absent(cell: &CellReport) -> Option<Finding> {
-    let absent = cell.census.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
+    let absent = cell.client_list.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
     let absent = absent.filter(|client| has_last_certificate(cell, client) && !was_for_one_call(client));
     let absent = Vec::from_iter(absent.map(with_risk));
     if absent.is_empty() {
@@ -121,7 +121,7 @@ fn of_absent(cell: &CellReport) -> Option<Finding> {
 
 /// Returns whether the client's user was seen with no certificate that ends later.
 fn has_last_certificate(cell: &CellReport, client: &SeenClient) -> bool {
-    let mut of_user = cell.census.clients_of(&client.tenant).iter().filter(|of| of.seen.user == client.seen.user);
+    let mut of_user = cell.client_list.clients_of(&client.tenant).iter().filter(|of| of.seen.user == client.seen.user);
     of_user.all(|other| other.seen.not_after_ms <= client.seen.not_after_ms)
 }
 
@@ -141,13 +141,13 @@ fn of_unseen(cell: &CellReport) -> Option<Finding> {
         some_of(&cell.unseen_ends),
         cell.renewal()
     );
-    let is_problem = cell.census.older_members > 0;
+    let is_problem = cell.client_list.older_members > 0;
     Some(Finding { kind: "certificate", is_problem, what, remedy: cell.command("cell certificates") })
 }
 
 /// Notes the connections that have outlived a certificate which a program should have renewed.
 fn of_outlived(cell: &CellReport) -> Option<Finding> {
-    let connected = cell.served().flat_map(|of| cell.census.clients_of(&of.name)).filter(|of| of.is_connected());
+    let connected = cell.served().flat_map(|of| cell.client_list.clients_of(&of.name)).filter(|of| of.is_connected());
     let has_ended = |client: &&SeenClient| (1..cell.status.now_ms).contains(&client.seen.not_after_ms);
     let outlived = Vec::from_iter(connected.filter(has_ended).filter(|client| !client.is_at_risk()));
     if outlived.is_empty() {
@@ -167,7 +167,7 @@ fn of_revoked(cell: &CellReport) -> Option<Finding> {
     let is_trying = |client: &&SeenClient| {
         client.seen.refusal_cause == "revoked" && cell.status.now_ms - client.seen.refused_at_ms < TRYING_MS
     };
-    let trying = Vec::from_iter(cell.census.clients.iter().filter(is_trying));
+    let trying = Vec::from_iter(cell.client_list.clients.iter().filter(is_trying));
     if trying.is_empty() {
         return None;
     }
@@ -182,7 +182,7 @@ fn of_revoked(cell: &CellReport) -> Option<Finding> {
 
 /// These hosts may be strangers.
 fn of_distrust(cell: &CellReport) -> Option<Finding> {
-    let hosts = Vec::from_iter(&cell.census.distrusting_hosts);
+    let hosts = Vec::from_iter(&cell.client_list.distrusting_hosts);
     if hosts.is_empty() {
         return None;
     }
@@ -203,7 +203,8 @@ fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
     let former = own.former_folders.iter().filter_map(|name| evidence.folder(name));
     let lost_seconds = former.filter(|of| has_ca_of(said, of) == Some(false)).map(|of| of.until_seconds).max()?;
 
-    let is_away = |tenant: &str| cell.census.clients_of(tenant).iter().all(|client| client.seen.admitted_at_ms == 0);
+    let is_away =
+        |tenant: &str| cell.client_list.clients_of(tenant).iter().all(|client| client.seen.admitted_at_ms == 0);
     let lost =
         cell.unconnected.iter().filter(|(name, newest)| newest.not_before_ms / 1_000 <= lost_seconds && is_away(name));
     let lost = Vec::from_iter(lost.map(|(name, _)| format!("{name:?}")));
@@ -220,7 +221,7 @@ fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
 }
 
 fn of_older_members(cell: &CellReport) -> Option<Finding> {
-    if cell.census.older_members == 0 {
+    if cell.client_list.older_members == 0 {
         return None;
     }
 

@@ -17,7 +17,7 @@ use super::hold;
 use super::operated::{self, CellChange, cell_object, tenant_object};
 use crate::fleet::IMPORT_SOURCE_PREFIX;
 use crate::fleet::cell::{Cell, Reached};
-use crate::fleet::census::Census;
+use crate::fleet::client_list::ClientList;
 use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, cell_status, empty_if_unknown};
 use crate::fleet::hosted::{Loss, STOPPED_LABEL, stopped_because};
@@ -49,7 +49,7 @@ pub struct CellReport {
     pub findings: Vec<Finding>,
     /// `None`: they are not known.
     pub(super) tenants: Option<Vec<api::Tenant>>,
-    pub(super) census: Census,
+    pub(super) client_list: ClientList,
     /// What the members that answer say of themselves.
     pub(super) members: Vec<api::GetMemberResponse>,
     /// The newest certificates that end soon, of administrators and of clients that are not seen.
@@ -217,7 +217,7 @@ impl CellReport {
             self.findings.extend(hold::finding(&members, &self.name, self.status.now_ms).await?);
         }
 
-        self.census = Census::of(&members, "").await?;
+        self.client_list = ClientList::of(&members, "").await?;
         self.members = members.described.clone();
         let tenants = members.tenants().await?;
         let member = &mut members.reached[0];
@@ -284,7 +284,7 @@ impl CellReport {
     }
 
     fn are_holders_unseen(&self, tenant: &api::Tenant) -> bool {
-        tenant.trusted_ca_pem.is_empty() && (connections(tenant) == 0 || self.census.older_members > 0)
+        tenant.trusted_ca_pem.is_empty() && (connections(tenant) == 0 || self.client_list.older_members > 0)
     }
 
     fn look_at_signed(&mut self, tenant: &api::Tenant, mut all: Vec<Signed>) {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tenure_admin_api::v1::known_client::Risk;
 use tenure_provisioner::cells::Cell;
-use tenure_provisioner::fleet::census::{Census, SeenClient};
+use tenure_provisioner::fleet::client_list::{ClientList, SeenClient};
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::output::{Format, moment, table};
 
@@ -27,15 +27,15 @@ pub(super) async fn list(target: &Target, format: Format, name: Option<&str>) ->
             eprintln!("tenurectl: warning: {}", error.of_one_member());
         }
 
-        let census = Census::of(&members, name.unwrap_or_default()).await?;
-        explain(cell, &census, name.is_none() && format == Format::Table);
-        missing += members.unanswered.len() + census.older_members;
+        let client_list = ClientList::of(&members, name.unwrap_or_default()).await?;
+        explain(cell, &client_list, name.is_none() && format == Format::Table);
+        missing += members.unanswered.len() + client_list.older_members;
 
-        rows.extend(census.clients.iter().map(|client| row(cell, client)));
+        rows.extend(client_list.clients.iter().map(|client| row(cell, client)));
         all.push(json!({
             "cell": cell.name,
-            "clients": Vec::from_iter(census.clients.iter().map(data)),
-            "refusals": census.refusals,
+            "clients": Vec::from_iter(client_list.clients.iter().map(data)),
+            "refusals": client_list.refusals,
         }));
     }
 
@@ -44,15 +44,18 @@ pub(super) async fn list(target: &Target, format: Format, name: Option<&str>) ->
 }
 
 /// Says what the rows lack.
-fn explain(Cell { name, .. }: &Cell, census: &Census, with_refusals: bool) {
-    if census.older_members > 0 {
-        eprintln!("tenurectl: warning: {} members of cell {name:?} are too old to list clients", census.older_members);
+fn explain(Cell { name, .. }: &Cell, client_list: &ClientList, with_refusals: bool) {
+    if client_list.older_members > 0 {
+        eprintln!(
+            "tenurectl: warning: {} members of cell {name:?} are too old to list clients",
+            client_list.older_members
+        );
     }
-    for of in census.tenants.values().filter(|of| of.is_partial) {
+    for of in client_list.tenants.values().filter(|of| of.is_partial) {
         eprintln!("tenurectl: {:?} may have further clients, whose certificates end later", of.tenant);
     }
 
-    let refusals = census.refusals.iter().filter(|(_, count)| **count > 0);
+    let refusals = client_list.refusals.iter().filter(|(_, count)| **count > 0);
     let refusals = Vec::from_iter(refusals.map(|(cause, count)| format!("{count} {cause}")));
     if with_refusals && !refusals.is_empty() {
         eprintln!("tenurectl: refused connections in cell {name:?} since its members started: {}", refusals.join(", "));

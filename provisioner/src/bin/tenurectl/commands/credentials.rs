@@ -10,7 +10,7 @@ use tenure_provisioner::advice;
 use tenure_provisioner::cells::{Reached, find};
 use tenure_provisioner::credentials::{self, CA_CERT, Credentials, FLAGS};
 use tenure_provisioner::fleet::Residence;
-use tenure_provisioner::fleet::census::{Census, some_of};
+use tenure_provisioner::fleet::client_list::{ClientList, some_of};
 use tenure_provisioner::fleet::hosted::OBJECT_NAME_LABEL;
 use tenure_provisioner::fleet::lockout::{AccessChange, is_ca, left_behind};
 use tenure_provisioner::fleet::members::Members;
@@ -142,7 +142,7 @@ pub(crate) async fn rotate(
     let mut watched = None;
     if !target.allow_lockout {
         let members = Members::of(&cell.cell).await.with_context(undone)?;
-        let mut connected = Census::of(&members, name).await.with_context(undone)?.clients;
+        let mut connected = ClientList::of(&members, name).await.with_context(undone)?.clients;
         connected.retain(|client| client.is_connected() && client.seen.serial == old);
         watched = Some((members, connected));
     }
@@ -276,7 +276,7 @@ fn report(issued: &Credentials, dir: &Path) {
 
 pub(crate) async fn revoke_one(target: &Target, format: Format, name: String, serial: String) -> anyhow::Result<()> {
     let (mut cell, _) = target.tenant(&name).await?;
-    let asked = async { Census::of(&Members::of(&cell.cell).await?, &name).await };
+    let asked = async { ClientList::of(&Members::of(&cell.cell).await?, &name).await };
     // Nothing may hold a revocation up.
     let before =
         tokio::time::timeout(Duration::from_secs(2), asked).await.ok().and_then(Result::ok).unwrap_or_default();

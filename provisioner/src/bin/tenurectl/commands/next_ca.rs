@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use tenure_admin_api::v1::known_client::Way;
 use tenure_provisioner::cells::Reached;
-use tenure_provisioner::fleet::census::{Census, SeenClient, some_of};
+use tenure_provisioner::fleet::client_list::{ClientList, SeenClient, some_of};
 use tenure_provisioner::fleet::lockout::{AccessChange, shut_out_by};
 use tenure_provisioner::fleet::members::Members;
 use tenure_x509::files::{certificates_of, explain, only_certificates, read_pem};
@@ -40,7 +40,7 @@ pub(super) async fn check(target: &Target, file: &Path) -> anyhow::Result<()> {
         ensure!(unasked == 0, "{unasked} members of cell {name:?} are too old to know their clients: upgrade them");
     }
 
-    let Census { clients, distrusting_hosts, .. } = Census::of(&members, "").await?;
+    let ClientList { clients, distrusting_hosts, .. } = ClientList::of(&members, "").await?;
     if !distrusting_hosts.is_empty() {
         eprintln!(
             "tenurectl: warning: clients at these hosts refuse the members' certificate already: {}. If they are \

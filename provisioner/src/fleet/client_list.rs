@@ -115,7 +115,7 @@ impl fmt::Display for SeenClient {
 
 /// What the members that answer have said.
 #[derive(Debug, Default)]
-pub struct Census {
+pub struct ClientList {
     /// Ordered by tenant.
     pub clients: Vec<SeenClient>,
     /// By name, without their clients.
@@ -128,7 +128,7 @@ pub struct Census {
     pub older_members: usize,
 }
 
-impl Census {
+impl ClientList {
     /// Asks for the clients of one tenant, with their chains, or of all if the name is empty.
     pub async fn of(members: &Members, tenant: &str) -> Result<Self, CellsError> {
         let ask = |mut member: Reached| async move {
@@ -136,13 +136,13 @@ impl Census {
         };
         let answers = try_join_all(members.reached.clone().into_iter().map(ask)).await?;
 
-        let mut census = Census::default();
+        let mut client_list = ClientList::default();
         let mut clients = BTreeMap::<_, SeenClient>::new();
         for (member, answer) in members.described.iter().zip(answers) {
-            census.addresses_since_ms.extend(answer.addresses_since_ms);
-            census.distrusting_hosts.extend(answer.distrusting_hosts);
+            client_list.addresses_since_ms.extend(answer.addresses_since_ms);
+            client_list.distrusting_hosts.extend(answer.distrusting_hosts);
             for (cause, count) in answer.refusals {
-                *census.refusals.entry(cause).or_default() += count;
+                *client_list.refusals.entry(cause).or_default() += count;
             }
 
             for mut of in answer.tenants {
@@ -151,11 +151,11 @@ impl Census {
                     let new = || SeenClient { tenant: of.tenant.clone(), ..SeenClient::default() };
                     clients.entry((who, said.way, said.proxy_cluster_id)).or_insert_with(new).add(member, said);
                 }
-                if let Some(before) = census.tenants.get(&of.tenant) {
+                if let Some(before) = client_list.tenants.get(&of.tenant) {
                     of.is_partial |= before.is_partial;
                     of.expects_clients |= before.expects_clients;
                 }
-                census.tenants.insert(of.tenant.clone(), of);
+                client_list.tenants.insert(of.tenant.clone(), of);
             }
         }
 
@@ -165,7 +165,7 @@ impl Census {
 
         let mut clients = Vec::from_iter(clients.into_values());
         clients.chunk_by_mut(have_same_user_and_host).for_each(clear_if_back);
-        Ok(Census { clients, older_members, ..census })
+        Ok(ClientList { clients, older_members, ..client_list })
     }
 
     /// Returns whether a tenant should have a connection, and has none. `tenant` has the
