@@ -77,9 +77,9 @@ impl WriteCost {
     }
 
     /// Returns the time in which a tenant earns this cost.
-    fn earned_in(self, crowding: u32) -> Duration {
+    fn earned_in(self, price: u32) -> Duration {
         let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
-        let of_apply = (self.charged_time() * PART_OF_APPLY).saturating_mul(crowding);
+        let of_apply = (self.charged_time() * PART_OF_APPLY).saturating_mul(price);
         of_bytes + of_apply.clamp(COMMAND_EARNED_IN_MIN, TIME_EARNED_IN_MAX)
     }
 }
@@ -89,15 +89,35 @@ fn turns_in(costs: &[WriteCost]) -> impl Iterator<Item = &[WriteCost]> {
     costs.chunk_by(|one, next| one.tenant == next.tenant)
 }
 
-/// Returns how many times its usual price the time in a batch has.
-///
-/// Twenty tenants fill `apply`, although each stays within its part. Their batch takes 100 ms, and
-/// every other write waits for it. So they pay ten times. A tenant that is alone always pays once.
-fn crowding_of(costs: &[WriteCost]) -> u32 {
-    let batch_time: Duration = costs.iter().map(|cost| cost.charged_time()).sum();
-    let calm_batches = batch_time.as_micros().div_ceil(CALM_BATCH_MAX.as_micros());
-    let turns = turns_in(costs).count() as u128;
-    u32::try_from(calm_batches.min(turns)).unwrap_or(u32::MAX)
+fn time_of(costs: &[WriteCost]) -> Duration {
+    costs.iter().map(|cost| cost.charged_time()).sum()
+}
+
+/// How long a batch is, and how many share it.
+struct Crowd {
+    batch_time: Duration,
+    turns: u32,
+}
+
+impl Crowd {
+    fn of(costs: &[WriteCost]) -> Self {
+        let turns = u32::try_from(turns_in(costs).count()).unwrap_or(u32::MAX);
+        Crowd { batch_time: time_of(costs), turns }
+    }
+
+    /// Returns how many times its usual price the time of a turn has.
+    ///
+    /// Twenty tenants fill `apply`, although each stays within its part. Their batch takes 100 ms,
+    /// and every other write waits for it. So they pay ten times. A bystander, whose turn takes
+    /// less than half of the average, pays once. So does a tenant that is alone.
+    fn price_of(&self, turn: &[WriteCost]) -> u32 {
+        if self.batch_time <= CALM_BATCH_MAX || time_of(turn) < self.batch_time / self.turns / 2 {
+            return 1;
+        }
+
+        let calm_batches = self.batch_time.as_micros().div_ceil(CALM_BATCH_MAX.as_micros());
+        u32::try_from(calm_batches).unwrap_or(u32::MAX).min(self.turns)
+    }
 }
 
 impl Default for WritePace {
@@ -110,13 +130,14 @@ impl Default for WritePace {
 impl WritePace {
     /// Charges the commands of one apply batch.
     pub(crate) fn charge(&self, costs: &[WriteCost], now: Instant) {
-        let crowding = crowding_of(costs);
+        let crowd = Crowd::of(costs);
 
         let mut accounts = self.accounts.lock();
         for of_tenant in turns_in(costs) {
             let tenant = of_tenant[0].tenant;
+            let price = crowd.price_of(of_tenant);
             let of_clients = of_tenant.iter().filter(|cost| !cost.is_reclaim);
-            let cost: Duration = of_clients.map(|cost| cost.earned_in(crowding)).sum();
+            let cost: Duration = of_clients.map(|cost| cost.earned_in(price)).sum();
             // The cell's own commands are neither a flood nor a neighbour.
             if tenant == TenantId(0) || cost.is_zero() {
                 continue;
@@ -205,7 +226,7 @@ mod tests {
     }
 
     /// Returns whether the first of the tenants is noisy, after each has had a twentieth of the
-    /// time of `apply` for a minute. A quiet tenant writes in each batch too, and stays modest.
+    /// time of `apply` for a minute. A control plane writes in each batch too, and stays modest.
     fn is_noisy_among(tenants: u32) -> bool {
         let (pace, mut now) = (WritePace::default(), Instant::now());
         let cost = |id, micros| WriteCost {
@@ -215,7 +236,7 @@ mod tests {
             is_reclaim: false,
         };
         let mut batch = Vec::from_iter((1..=tenants).map(|id| cost(id, 5_000)));
-        batch.push(cost(1_000, 100));
+        batch.extend([cost(1_000, 100); 10]);
 
         for _ in 0..600 {
             now += Duration::from_millis(100);
