@@ -126,7 +126,7 @@ impl MemoryWatch {
     /// can be spared. After a death that has taught nothing, a restart would be one of many.
     fn should_restart(&self, growth: &Growth) -> bool {
         if self.record.follows_no_death() {
-            return self.is_about_to_kill(growth);
+            return self.is_about_to_kill(growth) && growth.exceeds(COMMAND_BYTES_MAX + self.cache_bytes);
         }
         self.record.follows_death() && self.is_hopeless(growth)
     }
@@ -329,7 +329,7 @@ mod tests {
         };
         assert!(restarts_at(100, 7_100));
         assert!(!restarts_at(100, 6_900), "a command that may still end");
-        assert!(!restarts_at(6_900, 7_100), "a sound command in a full member");
+        assert!(!restarts_at(6_600, 7_100), "a sound command that also fills the cache");
     }
 
     #[test]
