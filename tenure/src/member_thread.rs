@@ -111,13 +111,15 @@ impl MemberThread {
 
     fn claim_directory(self: &Arc<Self>) -> Result<()> {
         HOST_ID.store(std::process::id(), Ordering::SeqCst);
+
+        // In this order, because an exit must also wait for the first use of RocksDB.
+        OPEN.lock().push(Arc::clone(self));
         RocksEngine::before_exit(close_all);
 
-        let mut open = OPEN.lock();
         if HOST_EXITS.load(Ordering::SeqCst) {
+            self.release_directory();
             return Err(Error::of(CellError::Stopped));
         }
-        open.push(Arc::clone(self));
         Ok(())
     }
 
