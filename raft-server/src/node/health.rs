@@ -14,6 +14,9 @@ use crate::reads::rounds::RETRY_TICKS;
 use crate::status::{Stall, Verdict};
 use crate::transport::Message;
 
+/// Probes that wait at most. So each has two election timeouts, and ends before a read times out.
+const PROBES_MAX: usize = 4;
+
 impl<R: Send + 'static> Node<R> {
     pub(super) fn watch_health(&mut self) {
         let applied_index = self.shared.status.applied_index.load(Ordering::Acquire);
@@ -58,11 +61,11 @@ impl<R: Send + 'static> Node<R> {
         let period_ticks = (self.config.election_timeout_ticks / 2).max(RETRY_TICKS);
         if self.health.confirm.ticks % period_ticks == period_ticks - 1 {
             // Earlier probes go on, because a far leader's answer may take longer than the period.
-            self.probes.retain_mut(|probe| probe.try_recv() == Err(oneshot::error::TryRecvError::Empty));
+            self.probes.truncate(PROBES_MAX - 1);
 
             let (sender, receiver) = oneshot::channel();
             if self.shared.reads.join(sender).is_ok() {
-                self.probes.push(receiver);
+                self.probes.insert(0, receiver);
             }
         }
     }

@@ -76,7 +76,7 @@ pub(crate) struct Node<R> {
     pub(crate) replay_end: u64,
     /// Ticks at which this member still asks to lead again; see [`Node::lead_again`].
     pub(crate) comeback_ticks: usize,
-    /// This member's own reads that still wait. The timeout of reads bounds them.
+    /// This member's own reads, the newest first. Each waits for as long as it has a receiver.
     pub(crate) probes: Vec<oneshot::Receiver<Result<u64, ReadError>>>,
     pub(crate) snapshots: Snapshots,
 }
