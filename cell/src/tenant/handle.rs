@@ -78,7 +78,7 @@ impl Tenant {
     }
 
     /// Returns the same tenant for one of its connections. Its reads and writes are
-    /// paced. Those of the archive and of copies do not.
+    /// paced. Those of the archive and of copies are not.
     pub fn charged_to(&self, used: Arc<TenantUse>) -> Tenant {
         let parts = Arc::clone(&self.0.parts);
         let cell = Arc::clone(&self.0.cell);
@@ -256,8 +256,9 @@ impl Tenant {
     /// Waits until this member has applied every write that was acknowledged anywhere before the
     /// call.
     ///
-    /// # Errors [`CellError::TimeoutRead`] if there is no leader, [`CellError::Moved`] if another
-    /// cell serves the tenant.
+    /// # Errors
+    /// [`CellError::TimeoutRead`] if there is no leader, [`CellError::Moved`] if another cell
+    /// serves the tenant.
     pub async fn read_barrier(&self) -> Result<(), CellError> {
         self.0.cell.read_barrier().await?;
         // Applied before the barrier, if the other cell had begun to serve before the call.

@@ -80,8 +80,9 @@ impl Tenant {
     /// Renews a lease of this tenant, whichever member leads. Returns its TTL in seconds; 0 if
     /// there is no such lease.
     ///
-    /// # Errors [`CellError::NoLeader`] if no leader decides that in time. [`CellError::Moved`] if
-    /// the tenant itself is not here any more. Its lease may live elsewhere.
+    /// # Errors
+    /// [`CellError::NoLeader`] if no leader decides that in time. [`CellError::Moved`] if the
+    /// tenant itself is not here any more. Its lease may live elsewhere.
     pub async fn renew_lease(&self, id: LeaseId) -> Result<i64, CellError> {
         let decided = async {
             loop {
