@@ -29,10 +29,10 @@ const COMMAND_EARNED_IN_MIN: Duration = Duration::from_millis(1);
 /// noisy.
 const APPLY_CHARGE_MAX: Duration = Duration::from_millis(20);
 
-/// Time costs more in a batch of several tenants that takes longer than this.
-const CALM_BATCH_MAX: Duration = Duration::from_millis(10);
+/// A tenant's turn in a batch is *heavy* from this time on. That is dozens of ordinary writes.
+const HEAVY_TURN_MIN: Duration = Duration::from_millis(1);
 
-/// Most time in which a tenant earns the time of one command, also in the longest batch. One such
+/// Most time in which a tenant earns the time of one command, also in the most crowded batch. One such
 /// command leaves a tenant modest.
 const TIME_EARNED_IN_MAX: Duration = Duration::from_secs(1);
 
@@ -89,35 +89,18 @@ fn turns_in(costs: &[WriteCost]) -> impl Iterator<Item = &[WriteCost]> {
     costs.chunk_by(|one, next| one.tenant == next.tenant)
 }
 
-fn time_of(costs: &[WriteCost]) -> Duration {
-    costs.iter().map(|cost| cost.charged_time()).sum()
+fn is_heavy(turn: &[WriteCost]) -> bool {
+    let time: Duration = turn.iter().map(|cost| cost.charged_time()).sum();
+    time >= HEAVY_TURN_MIN
 }
 
-/// How long a batch is, and how many share it.
-struct Crowd {
-    batch_time: Duration,
-    turns: u32,
-}
-
-impl Crowd {
-    fn of(costs: &[WriteCost]) -> Self {
-        let turns = u32::try_from(turns_in(costs).count()).unwrap_or(u32::MAX);
-        Crowd { batch_time: time_of(costs), turns }
-    }
-
-    /// Returns how many times its usual price the time of a turn has.
-    ///
-    /// Twenty tenants fill `apply`, although each stays within its part. Their batch takes 100 ms,
-    /// and every other write waits for it. So they pay ten times. A bystander, whose turn takes
-    /// less than half of the average, pays once. So does a tenant that is alone.
-    fn price_of(&self, turn: &[WriteCost]) -> u32 {
-        if self.batch_time <= CALM_BATCH_MAX || time_of(turn) < self.batch_time / self.turns / 2 {
-            return 1;
-        }
-
-        let calm_batches = self.batch_time.as_micros().div_ceil(CALM_BATCH_MAX.as_micros());
-        u32::try_from(calm_batches).unwrap_or(u32::MAX).min(self.turns)
-    }
+/// Returns how many times its usual price the time of a heavy turn has in this batch.
+///
+/// Twenty tenants fill `apply`, although each stays within its part, and every other write waits
+/// for all of them. So each pays twenty times. A tenant that is alone pays once.
+fn heavy_price_in(costs: &[WriteCost]) -> u32 {
+    let heavy_turns = turns_in(costs).filter(|turn| is_heavy(turn)).count();
+    u32::try_from(heavy_turns).unwrap_or(u32::MAX)
 }
 
 impl Default for WritePace {
@@ -130,12 +113,12 @@ impl Default for WritePace {
 impl WritePace {
     /// Charges the commands of one apply batch.
     pub(crate) fn charge(&self, costs: &[WriteCost], now: Instant) {
-        let crowd = Crowd::of(costs);
+        let heavy_price = heavy_price_in(costs);
 
         let mut accounts = self.accounts.lock();
         for of_tenant in turns_in(costs) {
             let tenant = of_tenant[0].tenant;
-            let price = crowd.price_of(of_tenant);
+            let price = if is_heavy(of_tenant) { heavy_price } else { 1 };
             let of_clients = of_tenant.iter().filter(|cost| !cost.is_reclaim);
             let cost: Duration = of_clients.map(|cost| cost.earned_in(price)).sum();
             // The cell's own commands are neither a flood nor a neighbour.
@@ -236,7 +219,7 @@ mod tests {
             is_reclaim: false,
         };
         let mut batch = Vec::from_iter((1..=tenants).map(|id| cost(id, 5_000)));
-        batch.extend([cost(1_000, 100); 10]);
+        batch.extend([cost(1_000, 100); 9]);
 
         for _ in 0..600 {
             now += Duration::from_millis(100);
