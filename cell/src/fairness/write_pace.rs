@@ -32,8 +32,8 @@ const APPLY_CHARGE_MAX: Duration = Duration::from_millis(20);
 /// A tenant's turn in a batch is *heavy* from this time on. That is dozens of ordinary writes.
 const HEAVY_TURN_MIN: Duration = Duration::from_millis(1);
 
-/// Most time in which a tenant earns the time of one command, also in the most crowded batch. One such
-/// command leaves a tenant modest.
+/// Most time in which a tenant earns the time of one command, also in the most crowded batch. One
+/// such command leaves a tenant modest.
 const TIME_EARNED_IN_MAX: Duration = Duration::from_secs(1);
 
 /// A tenant may write at once what it earns in this time. That is 16 MiB, or several Helm upgrades.
