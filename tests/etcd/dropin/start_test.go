@@ -81,9 +81,11 @@ func TestWALDirectory(t *testing.T) {
 		wal := t.TempDir() + "/wal"
 		s := start(t, program, "http", "--wal-dir", wal)
 		must(connect(t, s.url, nil).Put(harness.Context(t), "k", "a value"))
-		_, code := run(t, "grep", "-r", "a value", wal)
-		harness.Equal(t, "the log has the write", code, 0)
-		s.Restart()
+		// A running member renames its spare file, and grep fails at a file that has gone.
+		s.Kill()
+		output, code := run(t, "grep", "-r", "a value", wal)
+		harness.Equal(t, "the log has the write: "+output, code, 0)
+		s.Start()
 		harness.Equal(t, "keys after a kill", must(connect(t, s.url, nil).Get(harness.Context(t), "k")).Count, 1)
 		if s.Kill(); program == tenured(t) {
 			refusesToStart(t, "the log of another data directory", "--wal-dir", wal)
