@@ -7,7 +7,7 @@
 //! What must hold: a tenant that the window holds back never counts as modest. Otherwise two floods
 //! would hold each other back for ever.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -97,10 +97,12 @@ fn is_heavy(turn: &[WriteCost]) -> bool {
 /// Returns how many times its usual price the time of a heavy turn has in this batch.
 ///
 /// Twenty tenants fill `apply`, although each stays within its part, and every other write waits
-/// for all of them. So each pays twenty times. A tenant that is alone pays once.
+/// for all of them. So each pays twenty times. A tenant that is alone pays once, however many turns
+/// it has between the writes of others.
 fn heavy_price_in(costs: &[WriteCost]) -> u32 {
-    let heavy_turns = turns_in(costs).filter(|turn| is_heavy(turn)).count();
-    u32::try_from(heavy_turns).unwrap_or(u32::MAX)
+    let heavy_turns = turns_in(costs).filter(|turn| is_heavy(turn));
+    let heavy_tenants: BTreeSet<TenantId> = heavy_turns.map(|turn| turn[0].tenant).collect();
+    u32::try_from(heavy_tenants.len()).unwrap_or(u32::MAX)
 }
 
 impl Default for WritePace {
@@ -233,6 +235,20 @@ mod tests {
     fn tenants_that_fill_apply_together_are_noisy_although_each_is_within_its_part() {
         assert!(!is_noisy_among(1));
         assert!(is_noisy_among(20));
+    }
+
+    #[test]
+    fn a_tenant_with_several_heavy_turns_in_a_batch_counts_once() {
+        let cost = |id, micros| WriteCost {
+            tenant: TenantId(id),
+            bytes: 100,
+            apply_time: Duration::from_micros(micros),
+            is_reclaim: false,
+        };
+        let (heavy, light) = (cost(1, 5_000), cost(2, 100));
+
+        assert_eq!(heavy_price_in(&[heavy, light, heavy, light, heavy]), 1);
+        assert_eq!(heavy_price_in(&[heavy, cost(3, 5_000), heavy]), 2);
     }
 
     #[test]
