@@ -66,7 +66,7 @@ impl<L: Leader> BackupWriter<L> {
         let newest = head.as_ref().map_or_else(|inventory| inventory, |head| &head.inventory).links.last();
         let first = first.max(newest.map_or(0, |newest| newest.name.last + 2 * STEP));
 
-        let mut known = Known { wants_catalog: true, ..Known::default() };
+        let mut known = Known { catalog_wishes: 1, ..Known::default() };
         if let Ok(head) = &head {
             known.head = Some(head.last);
             known.applied_index = head.applied_index;

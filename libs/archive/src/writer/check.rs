@@ -142,7 +142,9 @@ impl<L: Leader> Upkeep<L> {
         let follows_catalog = catalog.is_some_and(|catalog| chain.hole_after(catalog.name.last).is_none());
         let reaches_head = chain.last().is_some_and(|link| link.last == last);
         known.is_cut_off = head.is_some() && !(follows_catalog && reaches_head);
-        known.wants_catalog |= known.is_cut_off;
+        if known.is_cut_off {
+            known.catalog_wishes += 1;
+        }
 
         if head.is_some() {
             self.note_lost_copies(&mut known, &believed, &inventory, &chain);

@@ -118,8 +118,8 @@ pub(super) struct Known {
     pub(super) applied_index: u64,
     pub(super) tenants: BTreeMap<u32, Tracked>,
     pub(super) salts: HashMap<u32, Salt>,
-    /// The next object needs a whole catalog.
-    pub(super) wants_catalog: bool,
+    /// How often a whole catalog was asked for and not written yet.
+    pub(super) catalog_wishes: u64,
     /// The tenants that have expired, and that the catalog still has.
     pub(super) forgotten: Vec<u32>,
     /// The newest whole catalog, if this writer has written it in format 3.
@@ -284,7 +284,7 @@ impl<V: Reader> Keeper<V> {
         if former != Some(cell)
             && let Some(known) = self.known.lock().as_ref()
         {
-            known.lock().wants_catalog = true;
+            known.lock().catalog_wishes += 1;
         }
     }
 

@@ -31,7 +31,7 @@ impl<L: Leader> Upkeep<L> {
             let mut known = self.0.known.lock();
             known.name_lists.chosen.take_if(|chosen| Arc::ptr_eq(chosen, &list));
             if known.name_lists.named.as_ref().is_some_and(|named| Arc::ptr_eq(named, &list)) {
-                known.wants_catalog = true;
+                known.catalog_wishes += 1;
                 known.name_lists.is_lost = sound_twins == 0;
             }
         }

@@ -126,6 +126,8 @@ struct Draft {
 /// What a round has to say of the catalog, as far as that is known when it begins.
 struct CatalogWish {
     is_whole: bool,
+    /// The wishes for a whole catalog that this round fulfils.
+    wishes: u64,
     forgotten: Vec<u32>,
     /// The cluster version allows format 3.
     may_amend: bool,
@@ -146,7 +148,8 @@ impl CatalogWish {
 
         let goes_back = !may_amend && !known.has_format_2;
         CatalogWish {
-            is_whole: known.wants_catalog || goes_back,
+            is_whole: known.catalog_wishes > 0 || goes_back,
+            wishes: known.catalog_wishes,
             forgotten: known.forgotten.clone(),
             may_amend,
             before: if may_amend { known.amendable.clone() } else { None },
@@ -157,9 +160,7 @@ impl CatalogWish {
     /// Notes that the round's object is in the store, with this whole catalog. A wish that has come
     /// during the round stays for the next one.
     fn fulfil(self, known: &mut Known, catalog: Option<Catalog>) {
-        if self.is_whole {
-            known.wants_catalog = false;
-        }
+        known.catalog_wishes -= self.wishes;
         known.forgotten.drain(..self.forgotten.len());
 
         let Some(catalog) = catalog else { return };

@@ -157,3 +157,16 @@ fn note_listed() {
     let waits = known.tenants[&ACME.0].copy.awaited().unwrap();
     assert_eq!((waits.number, waits.until_seconds), (5, 100));
 }
+
+#[test]
+fn a_wish_for_a_catalog_during_a_round_stays_for_the_next_one() {
+    let mut known = Known { catalog_wishes: 1, ..Known::default() };
+    let first = CatalogWish::of(&mut known, Rules::NEWEST);
+    known.catalog_wishes += 1;
+    first.fulfil(&mut known, Some(Catalog::default()));
+
+    let second = CatalogWish::of(&mut known, Rules::NEWEST);
+    assert!(second.is_whole);
+    second.fulfil(&mut known, Some(Catalog::default()));
+    assert!(!CatalogWish::of(&mut known, Rules::NEWEST).is_whole);
+}
