@@ -36,7 +36,6 @@ mod refusal;
 mod residence;
 mod retry;
 #[doc(hidden)]
-#[doc(hidden)]
 pub mod sealed;
 pub mod space;
 #[doc(hidden)]
