@@ -102,8 +102,8 @@ pub(crate) struct Headroom {
 /// How far an update that serves a deletion may go, at most.
 #[derive(Clone, Copy)]
 struct Overdraft {
-    /// The rank whose ceiling the update may exceed.
-    above: Rank,
+    /// The overdraft ends above the ceiling of this rank. It need not begin there.
+    ends_above: Rank,
     /// By how many percent of the quota.
     percent: u64,
 }
@@ -178,7 +178,7 @@ impl Headroom {
         let live_excess_bytes = (EMPTY_TENANT_BYTES + usage.live_bytes).saturating_sub(self.limit_bytes);
         let raised_bytes = self.ceiling_bytes(rank_of_mark).saturating_add(live_excess_bytes);
 
-        let end_bytes = self.ceiling_bytes(overdraft.above) + self.percent(overdraft.percent);
+        let end_bytes = self.ceiling_bytes(overdraft.ends_above) + self.percent(overdraft.percent);
         raised_bytes.min(end_bytes)
     }
 
@@ -237,7 +237,7 @@ fn is_small(put: &PutRequest) -> bool {
 fn overdraft_of(put: &PutRequest, rank: Rank, growth_bytes: u64) -> Option<Overdraft> {
     // This removes a finalizer, or it is the work of a cluster that a deletion must not stop.
     if growth_bytes == 0 {
-        return Some(Overdraft { above: Rank::CleanUp, percent: OVERDRAFT_PERCENT });
+        return Some(Overdraft { ends_above: Rank::CleanUp, percent: OVERDRAFT_PERCENT });
     }
     if !may_be_under_deletion(put, rank) {
         return None;
@@ -245,7 +245,8 @@ fn overdraft_of(put: &PutRequest, rank: Rank, growth_bytes: u64) -> Option<Overd
 
     let gets_all = rank >= Rank::Mark || is_favoured(&put.key);
     let percent = if gets_all { OVERDRAFT_PERCENT } else { SHARED_OVERDRAFT_PERCENT };
-    Some(Overdraft { above: rank.max(Rank::Update), percent })
+    // However much an object under deletion grows, the overdraft ends as for an ordinary update.
+    Some(Overdraft { ends_above: rank.max(Rank::Update), percent })
 }
 
 /// Returns whether a growing object has a `deletionTimestamp`. A value that cannot be read counts

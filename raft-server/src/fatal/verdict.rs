@@ -118,7 +118,7 @@ impl Heard {
 pub(crate) enum Verdict {
     /// This voter has applied the entry, and can give the others its state.
     HandOver(u64),
-    /// No member is known to have applied the entry. The caller first waits for absent members.
+    /// No voter can give the others a state with the entry. The caller first waits for absent ones.
     Skip,
     Wait,
 }
@@ -164,7 +164,7 @@ fn surviving_voter(fatal: FatalCommand, conf: &ConfState, reports: &BTreeMap<u64
 /// Returns whether every voter and every learner answers, and is blocked.
 ///
 /// m1, m2 and m3 are blocked at entry 10. No member has a state with that entry, so the cell skips
-/// the command.
+/// the command. Waiting would not help, even if m3 had applied the entry before its last restart.
 pub(crate) fn are_all_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>) -> bool {
     conf.voters.iter().chain(&conf.learners).all(|id| is_blocked(*id, reports))
 }
@@ -172,7 +172,8 @@ pub(crate) fn are_all_blocked(conf: &ConfState, reports: &BTreeMap<u64, Report>)
 /// Returns whether a member that waits before the entry has heard that a voter has applied it.
 ///
 /// m3 has applied entry 10, has told m2, and is down now. m3 may have acknowledged the write, so
-/// the cell waits until m3 answers, as for any member of a lost majority.
+/// the cell waits until m3 answers, as for any member of a lost majority. If m3 then answers that
+/// it is blocked too, [`are_all_blocked`] decides.
 fn may_be_acknowledged(fatal: FatalCommand, reports: &BTreeMap<u64, Report>) -> bool {
     reports.values().any(|report| report.is_applied_elsewhere && report.applied_index + 1 == fatal.index)
 }

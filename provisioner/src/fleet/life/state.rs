@@ -214,8 +214,8 @@ impl KnownState {
     /// day and for longer than both ran together. The other one was a rehearsal, or a cell that was
     /// cut off and then stopped.
     ///
-    /// West serves acme all week. East rehearses a restore of it for one hour on Monday. From
-    /// Tuesday at that hour on, west outlasts east.
+    /// West serves acme all week. East rehearses a restore of it for one hour on Monday. West
+    /// outlasts east once more than 24 hours have passed since that hour's end.
     fn outlasts(&self, other: &KnownState) -> bool {
         let both_since_seconds = self.stay.since_seconds.max(other.stay.since_seconds);
         let together_seconds = other.stay.until_seconds - both_since_seconds;
@@ -249,14 +249,14 @@ impl KnownState {
         match (self.end(), other.end()) {
             // A deletion ends its timeline.
             (StayEnd::Deleted, _) => true,
-            // The move may have led here, unless the other stay began after this folder had ended.
+            // The move may have led here, unless the other stay began after this one was last seen.
             (StayEnd::Open, StayEnd::Moved) => self.stay.until_seconds + OVERLAP_SECONDS >= other.stay.since_seconds,
             _ => false,
         }
     }
 
-    /// Returns whether this stay lasts beyond the end of a stay of another timeline. A descendant
-    /// of that stay may end a few seconds before it, because clocks differ.
+    /// Returns whether this stay lasts beyond the end of a stay of another timeline. Clocks differ,
+    /// so a descendant of that stay also counts if it seems to end a few seconds earlier.
     ///
     /// West deletes acme at 10:00. East restores it at 11:00, and so ends after west.
     fn ends_after(&self, other: &KnownState, known: &[KnownState]) -> bool {

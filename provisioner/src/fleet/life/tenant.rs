@@ -27,8 +27,8 @@ pub struct TenantLife<'a> {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Newest {
     Certain(KnownState),
-    /// The cell of the folder `in_folder` had the tenant after this state, and has deleted or moved
-    /// it. That end has expired, with the last revocations.
+    /// The cell of the folder `in_folder` may have had the tenant after this state, and has deleted
+    /// or moved a tenant of its name. That end has expired, with the last revocations.
     Expired {
         last_known: KnownState,
         in_folder: String,
@@ -302,8 +302,9 @@ impl<'a> TenantLife<'a> {
     }
 
     /// Returns whether a folder lists the deletion of a tenant of this name that the stay's folder
-    /// had deleted before, and that nobody has restored. Its cell then comes from a time before
-    /// the stay. Stays expire in their order, so the folder would also list any later one.
+    /// had deleted before, and that no restore from the backup has brought back. Its cell then
+    /// comes from a time before the stay. Stays expire in their order, so the folder would also
+    /// list any later one.
     ///
     /// West deletes acme, and creates a second acme. West is forced from an old copy, which has the
     /// first acme, and deletes that one again. The second acme was not deleted.
