@@ -42,6 +42,13 @@ func (c *cluster) stored() map[string]stored {
 	return all
 }
 
+// tenantState prints the reason of a Tenant's Ready, and behind it that of any trouble. It leaves
+// out BackupCurrent and SecretsSaved, which every Tenant has, and clients that a test has stopped.
+const tenantState = `{.status.conditions[?(@.type=="Ready")].reason}` +
+	`{.status.conditions[?(@.type=="Reconciling")].reason}{.status.conditions[?(@.type=="Stalled")].reason}` +
+	`{.status.conditions[?(@.reason=="ClientsRefused")].reason}{.status.conditions[?(@.reason=="CertificateEnds")].reason}` +
+	`{.status.conditions[?(@.reason=="ConnectionsUsedUp")].reason}`
+
 // TestFiftyTenants has two operators that both lead, because each has a Lease of its own. They are
 // killed at random moments.
 func TestFiftyTenants(t *testing.T) {
@@ -70,7 +77,7 @@ func TestFiftyTenants(t *testing.T) {
 				kill()
 				kills++
 			}
-			states := strings.Fields(c.field("tenants", `range .items[*]}is:{.status.observedGeneration}:{..reason} {end`))
+			states := strings.Fields(c.field("tenants", `range .items[*]}is:{.status.observedGeneration}:`+tenantState+` {end`))
 			slices.Sort(states)
 			if said := strings.Join(slices.Compact(states), " "); said != want {
 				return fmt.Errorf("want %q, got %q", want, said)

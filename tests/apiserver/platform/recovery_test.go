@@ -81,7 +81,7 @@ func TestLostCluster(t *testing.T) {
 	}
 	check := func() {
 		t.Helper()
-		m.awaitField("tenants -A", "..reason", "^Active Active Active$")
+		m.awaitField("tenants -A", "range .items[*]}"+tenantState+" {end", "^Active Active Active $")
 		m.awaitSettled(3)
 		harness.Equal(t, "names", m.field("tenants -A", "..nameInCell"), names)
 		harness.Equal(t, "keys", m.keys(m.dataStore("default-hosted").root, ""), "a")
