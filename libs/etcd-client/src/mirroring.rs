@@ -23,6 +23,7 @@ const MIRROR_AGENT: &str = "tenure-mirror";
 pub enum EtcdGuard {
     ChangedBefore(Bytes, i64),
     ChangedAt(Bytes, i64),
+    Exists(Bytes),
 }
 
 /// One operation of a txn.
@@ -155,6 +156,7 @@ fn compare(guard: EtcdGuard) -> pb::Compare {
     let (result, key, revision) = match guard {
         EtcdGuard::ChangedBefore(key, revision) => (CompareResult::Less, key, revision),
         EtcdGuard::ChangedAt(key, revision) => (CompareResult::Equal, key, revision),
+        EtcdGuard::Exists(key) => (CompareResult::Greater, key, 0),
     };
     pb::Compare {
         result: result.into(),

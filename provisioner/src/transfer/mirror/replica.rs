@@ -1,7 +1,8 @@
 //! The etcd of a mirror, and the txns that repeat the tenant's revisions there.
 //!
 //! No guard can name an etcd's revision, so each answer is checked instead. The guards ensure that
-//! a txn takes effect at most once, only after the one before it, and never after a fall-back.
+//! a txn takes effect only after the one before it, never after a fall-back, and at most once as
+//! far as the keys can tell.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -36,6 +37,21 @@ struct WholeRevision {
     changes: Vec<EtcdChange>,
 }
 
+impl WholeRevision {
+    /// Returns guards that hold until the etcd has this revision.
+    ///
+    /// Revision 5 updates a key, and 6 deletes it. A late copy of 5 must not bring the key back, so
+    /// it requires that the key exists. A revision that only creates keys has no such guard, which
+    /// is why a fall-back waits for the mirror.
+    fn once(&self) -> Vec<EtcdGuard> {
+        let unchanged = |change: &EtcdChange| EtcdGuard::ChangedBefore(change.key.clone(), self.revision);
+        match self.changes.iter().find(|change| change.is_deletion || change.version > 1) {
+            Some(of_existing) => vec![unchanged(of_existing), EtcdGuard::Exists(of_existing.key.clone())],
+            None => Vec::from_iter(self.changes.first().map(unchanged)),
+        }
+    }
+}
+
 /// Revisions that wait to be written, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Waiting(VecDeque<WholeRevision>);
@@ -59,20 +75,24 @@ impl Waiting {
     fn txns(&self, count: usize) -> Vec<(Vec<EtcdGuard>, Vec<EtcdWrite>)> {
         let mut txns = Vec::new();
         let Some(first) = self.0.front() else { return txns };
-        let mut after = EtcdGuard::ChangedBefore(FENCE_KEY.into(), first.revision);
+        let unfenced = EtcdGuard::ChangedBefore(FENCE_KEY.into(), first.revision);
+        let mut after = None;
         let mut bytes = 0;
 
-        for (WholeRevision { revision, changes }, expected) in self.0.iter().zip(first.revision..).take(count) {
+        for (whole, expected) in self.0.iter().zip(first.revision..).take(count) {
+            let WholeRevision { revision, changes } = whole;
             if *revision != expected || bytes >= BYTES_TOGETHER_MAX {
                 break;
             }
             bytes += changes.iter().map(|change| change.value.len()).sum::<usize>();
 
-            let once = changes.first().map(|change| EtcdGuard::ChangedBefore(change.key.clone(), *revision));
-            txns.push(([after].into_iter().chain(once).collect(), changes.iter().map(write_of).collect()));
+            let mut guards = whole.once();
+            guards.push(unfenced.clone());
+            guards.extend(after);
+            txns.push((guards, changes.iter().map(write_of).collect()));
 
             let Some(put) = changes.iter().find(|change| !change.is_deletion) else { break };
-            after = EtcdGuard::ChangedAt(put.key.clone(), *revision);
+            after = Some(EtcdGuard::ChangedAt(put.key.clone(), *revision));
         }
         txns
     }
@@ -242,6 +262,7 @@ mod tests {
             let holds = |guard: &EtcdGuard| match guard {
                 EtcdGuard::ChangedBefore(key, revision) => changed(key) < *revision,
                 EtcdGuard::ChangedAt(key, revision) => changed(key) == *revision,
+                EtcdGuard::Exists(key) => changed(key) > 0,
             };
             if !guards.iter().all(holds) {
                 return;
@@ -263,22 +284,22 @@ mod tests {
 
     fn random_history(random: &mut StdRng) -> Waiting {
         let mut waiting = Waiting::default();
-        let mut existing = BTreeSet::new();
+        let mut versions = BTreeMap::new();
         for mod_revision in 2..100 {
             let count = random.random_range(1..3);
             for key in [b"a", b"b", b"c", b"d"].choose_multiple(random, count) {
                 let key = Bytes::from_static(*key);
-                let is_deletion = !existing.insert(key.clone()) && random.random_ratio(1, 3);
-                if is_deletion {
-                    existing.remove(&key);
-                }
+                let before = versions.get(&key).copied().unwrap_or(0);
+                let is_deletion = before > 0 && random.random_ratio(1, 3);
+                let version = if is_deletion { 0 } else { before + 1 };
+                versions.insert(key.clone(), version);
                 let value = Bytes::from(mod_revision.to_string());
                 waiting.push(EtcdChange {
                     is_deletion,
                     key,
                     create_revision: 0,
                     mod_revision,
-                    version: 0,
+                    version,
                     value,
                     lease: 0,
                 });
@@ -318,12 +339,34 @@ mod tests {
     #[test]
     fn no_txn_passes_the_fence() {
         for seed in 0..200 {
-            let waiting = random_history(&mut StdRng::seed_from_u64(seed));
+            let mut random = StdRng::seed_from_u64(seed);
+            let txns = random_history(&mut random).txns(TXNS_TOGETHER_MAX);
             let mut etcd = Model::default();
+            txns.iter().take(random.random_range(0..=txns.len())).for_each(|txn| etcd.txn(txn.clone()));
             etcd.txn((Vec::new(), vec![EtcdWrite::Put { key: FENCE_KEY.into(), value: Bytes::new(), lease: 0 }]));
+            let fenced_at = etcd.revision();
 
-            waiting.txns(TXNS_TOGETHER_MAX).into_iter().for_each(|txn| etcd.txn(txn));
-            assert_eq!(etcd.revision(), 2, "{seed}");
+            txns.into_iter().for_each(|txn| etcd.txn(txn));
+            assert_eq!(etcd.revision(), fenced_at, "{seed}");
+        }
+    }
+
+    #[test]
+    fn a_late_copy_of_an_update_or_a_deletion_changes_nothing() {
+        for seed in 0..200 {
+            let mut waiting = random_history(&mut StdRng::seed_from_u64(seed));
+            let mut etcd = Model::default();
+            let mut copies = Vec::new();
+            while let Some(txn) = waiting.txns(1).pop() {
+                let whole = waiting.0.pop_front().unwrap();
+                if whole.changes.iter().any(|change| change.version != 1) {
+                    copies.push(txn.clone());
+                }
+                etcd.txn(txn);
+
+                copies.iter().for_each(|copy| etcd.txn(copy.clone()));
+                assert_eq!(etcd.revision(), whole.revision, "{seed}");
+            }
         }
     }
 }
