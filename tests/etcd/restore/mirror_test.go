@@ -292,6 +292,39 @@ func TestFallBackOfALaggingMirror(t *testing.T) {
 	harness.Equal(t, "the revision after one more command", revisionOf(t, etcd), before)
 }
 
+// TestFallBackBesideABusyMirror falls back while the mirror catches up with keys that come and go.
+func TestFallBackBesideABusyMirror(t *testing.T) {
+	t.Parallel()
+	c := startCell(t)
+	c.run("tenant", "create", "acme")
+	m := seedMirror(t, c, "acme", c.account("acme"))
+	seeded := revisionOf(t, m.client)
+
+	var writers sync.WaitGroup
+	for writer := range 10 {
+		writers.Go(func() {
+			for pod := range 50 {
+				key := fmt.Sprint("pods/", writer, "/", pod)
+				for _, op := range []clientv3.Op{clientv3.OpPut(key, "new"), clientv3.OpDelete(key)} {
+					if _, err := m.client.Do(t.Context(), op); err != nil {
+						t.Error(err)
+					}
+				}
+			}
+		})
+	}
+	writers.Wait()
+	last := revisionOf(t, m.client)
+	hash := hashKV(t, m.tenant, last)
+
+	written := m.copy.client(t).Watch(t.Context(), "pods/", clientv3.WithPrefix(), clientv3.WithRev(seeded+1))
+	m.follower.Launch()
+	first := <-written
+	harness.Must(t, first.Err())
+	has(t, c.run(m.args("--fall-back")...), "suspended")
+	harness.Equal(t, "the hash", hashKV(t, m.copy, last), hash)
+}
+
 // TestFallBackWithoutCell loses the cell when a client knows more than the etcd has.
 func TestFallBackWithoutCell(t *testing.T) {
 	t.Parallel()

@@ -2,14 +2,15 @@
 //!
 //! 1. [`FallBack::check`] proves that the etcd has a state of this tenant, and can get the rest.
 //! 2. The caller suspends the tenant.
-//! 3. [`FallBack::finish`] writes the rest, proves that both are equal, and writes the fence. Then
-//!    the leases get their true TTLs.
+//! 3. [`FallBack::finish`] waits for a running mirror, writes the rest, proves that both are equal,
+//!    and writes the fence. Then the leases get their true TTLs.
 //!
 //! The fence is the etcd's first revision of its own. So a repeated command knows by the fence's
 //! revision that only the leases are left.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -21,6 +22,7 @@ use tenure_etcd_client::{Etcd, EtcdAddress, EtcdChange, UsersState};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{Auth, PastChange, Piece, Revision, TenantPhase};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
 
 use super::compare::{Side, Users};
 use super::error::MirrorError;
@@ -32,6 +34,10 @@ use crate::transfer::history::{HistorySource as _, LiveHistory};
 
 /// Pieces that are read ahead. The cell waits while there are so many.
 const PIECES_AHEAD: usize = 8;
+
+/// No mirror writes any more, once the etcd's revision has stood still for this time.
+const STILL_FOR: Duration = Duration::from_secs(2);
+const LOOK_PERIOD: Duration = Duration::from_millis(50);
 
 /// A tenant in its cell, and the etcd that is to take over.
 pub struct FallBack<'a> {
@@ -68,7 +74,7 @@ impl FallBack<'_> {
     pub async fn finish(&mut self) -> Result<i64, MirrorError> {
         let mut failures = 0;
         loop {
-            // A running mirror may still write the last changes that it has received.
+            // A mirror that was stalled may still write the last changes that it has received.
             match self.try_to_finish().await {
                 Err(error) if is_retryable(&error) && self.cell.retry.allows(&mut failures).await => {
                     self.cell.reconnect().await;
@@ -97,7 +103,28 @@ impl FallBack<'_> {
         Ok(end.past.end.revision)
     }
 
+    /// Waits until a running mirror has written what it has received. Two writers at once could
+    /// create a key again that the other one has created and deleted.
+    async fn await_mirror(&mut self) -> Result<(), MirrorError> {
+        let last = self.usage().await?.revision;
+        let etcd = Etcd::connect(self.to).await.map_err(MirrorError::Etcd)?;
+        let mut seen = etcd.revision().await.map_err(MirrorError::Etcd)?;
+        let mut seen_since = Instant::now();
+
+        while seen < last && seen_since.elapsed() < STILL_FOR {
+            sleep(LOOK_PERIOD).await;
+            let revision = etcd.revision().await.map_err(MirrorError::Etcd)?;
+            if revision != seen {
+                seen = revision;
+                seen_since = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
     async fn complete_and_fence(&mut self) -> Result<(Etcd, TenantEnd), MirrorError> {
+        self.await_mirror().await?;
+
         let mut replica = Replica::open(self.name, self.to).await?;
         let end = self.read(replica.revision, Some(&mut replica)).await?;
         // The profile is read after the changes, so a write may lie between the two.
