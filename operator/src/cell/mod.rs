@@ -102,10 +102,10 @@ pub(crate) async fn reconcile(
             advanced
         }
         spec => {
-            if spec.is_some() {
-                let message = "the operator changes nothing";
-                set_condition(&object, &mut status.conditions, (PROGRESSING, false), "Paused", message);
-            }
+            // Every Cell has the condition, so that `kubectl wait cells --all` ends.
+            let reason = if spec.is_some() { "Paused" } else { "External" };
+            let message = "the operator changes nothing";
+            set_condition(&object, &mut status.conditions, (PROGRESSING, false), reason, message);
             observe(&operator, &object, &mut status).await.map(|link| (link, None))
         }
     };

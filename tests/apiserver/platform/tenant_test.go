@@ -255,6 +255,7 @@ func adoption(c *cluster) {
 // otherCell follows a tenant to a cell that is then lost.
 func otherCell(c *cluster) {
 	kill := c.externalCell("far", "tenants")
+	c.awaitReason("cell/far", "Progressing", "External")
 	c.sh("kubectl label cell far zone=far")
 	c.sh("tenurectl cell drain far")
 	c.apply(object("Tenant", "placed", "cellSelector: {matchLabels: {zone: far}}"))
