@@ -29,6 +29,8 @@ const FINALIZER: &str = "tenure.dev/cleanup";
 
 pub(crate) const CLIENTS_AT_RISK: &str = "ClientsAtRisk";
 pub(crate) const READY: &str = "Ready";
+const RECONCILING: &str = "Reconciling";
+const STALLED: &str = "Stalled";
 
 /// Kubernetes refuses an event with a longer message.
 const MESSAGE_BYTES_MAX: usize = 1_024;
@@ -176,7 +178,7 @@ impl Operator {
         }
 
         self.announce(object, conditions, READY, ready.map(|reason| (reason, "ready"))).await;
-        for (type_, is_stalled) in [("Reconciling", false), ("Stalled", true)] {
+        for (type_, is_stalled) in [(RECONCILING, false), (STALLED, true)] {
             match open.filter(|problem| problem.reason.is_stalled() == is_stalled) {
                 Some(open) => set_condition(object, conditions, (type_, true), open.reason.as_str(), &open.message),
                 None => conditions.retain(|condition| condition.type_ != type_),
@@ -227,6 +229,11 @@ pub(crate) fn is_false(conditions: &[Condition], type_: &str) -> bool {
     conditions.iter().any(|condition| condition.type_ == type_ && condition.status == "False")
 }
 
+/// Returns whether the object's last reconciliation has ended with a problem.
+pub(crate) fn has_problem(conditions: &[Condition]) -> bool {
+    conditions.iter().any(|condition| condition.type_ == RECONCILING || condition.type_ == STALLED)
+}
+
 pub(crate) fn has_finalizer(object: &impl Resource) -> bool {
     object.finalizers().iter().any(|name| name == FINALIZER)
 }
@@ -257,4 +264,22 @@ where
             api.patch_status(&object.name_any(), &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::cell::BACKUP_CURRENT;
+
+    #[test]
+    fn a_condition_beside_ready_is_no_problem() {
+        let object = k8s_openapi::api::core::v1::Pod::default();
+        let mut conditions = Vec::new();
+        set_condition(&object, &mut conditions, (READY, true), "Active", "");
+        set_condition(&object, &mut conditions, (BACKUP_CURRENT, false), "NoBackup", "");
+        assert!(!has_problem(&conditions));
+
+        set_condition(&object, &mut conditions, (STALLED, true), "NotMoved", "");
+        assert!(has_problem(&conditions));
+    }
 }

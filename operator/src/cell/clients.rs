@@ -24,7 +24,7 @@ use super::scope::ManagedScope;
 use crate::api::cell::{CellObjectStatus, ClientSettings};
 use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObject, TenantObjectStatus};
-use crate::context::{CLIENTS_AT_RISK, READY, now_seconds, time_of};
+use crate::context::{has_problem, now_seconds, time_of};
 use crate::link::{CellLink, ONCE};
 use crate::problem::Problem;
 use crate::{lockout, planes};
@@ -124,7 +124,7 @@ pub(super) async fn awaited(
         let trusted = own.trusted.iter().flatten().find(|of| of.cell == name && of.ca_hash == hash);
         let (Some(trusted), true) = (trusted, is_forwarded) else {
             // One with a problem may never get them, so a person has to decide.
-            if !is_confirmed && own.conditions.iter().all(|of| [READY, CLIENTS_AT_RISK].contains(&&*of.type_)) {
+            if !is_confirmed && !has_problem(&own.conditions) {
                 return Ok(Some(format!("{title} is getting the CAs")));
             }
             lagging.push(format!("{title} lacks them, as its conditions tell"));
