@@ -601,7 +601,8 @@ pub mod tests {
         let (turns, flood) = (Turns::with_places(4), TenantUse::of(TenantId(1)));
         flood.pace.follow(profile);
         for (id, bytes) in [(1, 100 << 20)].into_iter().chain(neighbour) {
-            let cost = WriteCost { tenant: TenantId(id), bytes, apply_time: Duration::ZERO, is_reclaim: false };
+            let cost =
+                WriteCost { tenant: TenantId(id), bytes, writes: 1, apply_time: Duration::ZERO, is_reclaim: false };
             turns.writes.charge(&[cost], turns.started);
         }
         turns.paces_write(&flood, turns.started)

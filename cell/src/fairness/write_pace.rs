@@ -7,7 +7,7 @@
 //! What must hold: a tenant that the window holds back never counts as modest. Otherwise two floods
 //! would hold each other back for ever.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -29,12 +29,15 @@ const COMMAND_EARNED_IN_MIN: Duration = Duration::from_millis(1);
 /// noisy.
 const APPLY_CHARGE_MAX: Duration = Duration::from_millis(20);
 
-/// A tenant's turn in a batch is *heavy* from this time on. That is dozens of ordinary writes.
-const HEAVY_TURN_MIN: Duration = Duration::from_millis(1);
+/// A txn is *bulk* from so many puts and deletes on. A kube-apiserver sends none.
+const BULK_WRITES_MIN: u64 = 16;
 
-/// Most time in which a tenant earns the time of one command, also in the most crowded batch. One
-/// such command leaves a tenant modest.
-const TIME_EARNED_IN_MAX: Duration = Duration::from_secs(1);
+/// What all tenants with bulk txns may write together. Each such write leaves a row to reclaim,
+/// which costs about as much as the write, and which `apply_time` does not show.
+const BULK_WRITES_PER_SECOND: u64 = 5_000;
+
+/// Most time in which a tenant earns the writes of one txn. So one txn leaves a tenant modest.
+const BULK_EARNED_IN_MAX: Duration = Duration::from_secs(1);
 
 /// A tenant may write at once what it earns in this time. That is 16 MiB, or several Helm upgrades.
 const BURST: Duration = Duration::from_secs(4);
@@ -58,6 +61,8 @@ pub(crate) struct WritePace {
 struct Accounts {
     /// When each tenant will have earned all that it has written. An idle tenant has no entry.
     earned_at: HashMap<TenantId, Instant>,
+    /// The last bulk txn of each tenant that has lately had one.
+    bulk_at: HashMap<TenantId, Instant>,
     pruned_at: Instant,
 }
 
@@ -66,48 +71,38 @@ struct Accounts {
 pub(crate) struct WriteCost {
     pub(crate) tenant: TenantId,
     pub(crate) bytes: usize,
+    /// Its puts and deletes.
+    pub(crate) writes: u64,
     pub(crate) apply_time: Duration,
     /// The cell reclaims in its own time, after every compaction of every tenant.
     pub(crate) is_reclaim: bool,
 }
 
 impl WriteCost {
-    fn charged_time(self) -> Duration {
-        self.apply_time.min(APPLY_CHARGE_MAX)
+    fn is_bulk(self) -> bool {
+        self.writes >= BULK_WRITES_MIN
     }
 
-    /// Returns the time in which a tenant earns this cost.
-    fn earned_in(self, price: u32) -> Duration {
+    /// Returns the time in which a tenant earns this cost, while so many tenants write in bulk.
+    fn earned_in(self, bulk_tenants: usize) -> Duration {
         let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
-        let of_apply = (self.charged_time() * PART_OF_APPLY).saturating_mul(price);
-        of_bytes + of_apply.clamp(COMMAND_EARNED_IN_MIN, TIME_EARNED_IN_MAX)
+        let of_apply = self.apply_time.min(APPLY_CHARGE_MAX) * PART_OF_APPLY;
+        let of_number = if self.is_bulk() { self.bulk_earned_in(bulk_tenants) } else { COMMAND_EARNED_IN_MIN };
+        of_bytes + of_apply.max(of_number)
     }
-}
 
-/// Returns the commands of a batch, in groups of one tenant.
-fn turns_in(costs: &[WriteCost]) -> impl Iterator<Item = &[WriteCost]> {
-    costs.chunk_by(|one, next| one.tenant == next.tenant)
-}
-
-fn is_heavy(turn: &[WriteCost]) -> bool {
-    let time: Duration = turn.iter().map(|cost| cost.charged_time()).sum();
-    time >= HEAVY_TURN_MIN
-}
-
-/// Returns how many times its usual price the time of a heavy turn has in this batch.
-///
-/// Twenty tenants fill `apply`, although each stays within its part, and every other write waits
-/// for all of them. So each pays twenty times. A tenant that is alone pays once, however many turns
-/// it has between the writes of others.
-fn heavy_price_in(costs: &[WriteCost]) -> u32 {
-    let heavy_turns = turns_in(costs).filter(|turn| is_heavy(turn));
-    let heavy_tenants: BTreeSet<TenantId> = heavy_turns.map(|turn| turn[0].tenant).collect();
-    u32::try_from(heavy_tenants.len()).unwrap_or(u32::MAX)
+    /// Twenty tenants can fill a member, although each stays within its part of `apply`. So each
+    /// earns a twentieth of the bulk writes: 250 a second, or a txn of 100 puts in 400 ms.
+    fn bulk_earned_in(self, bulk_tenants: usize) -> Duration {
+        let shared_writes = self.writes.saturating_mul(bulk_tenants as u64);
+        let micros = shared_writes.saturating_mul(1_000_000) / BULK_WRITES_PER_SECOND;
+        Duration::from_micros(micros).min(BULK_EARNED_IN_MAX)
+    }
 }
 
 impl Default for WritePace {
     fn default() -> Self {
-        let accounts = Accounts { earned_at: HashMap::new(), pruned_at: Instant::now() };
+        let accounts = Accounts { earned_at: HashMap::new(), bulk_at: HashMap::new(), pruned_at: Instant::now() };
         WritePace { accounts: Mutex::new(accounts), modest_writers: LastActive::default() }
     }
 }
@@ -115,14 +110,15 @@ impl Default for WritePace {
 impl WritePace {
     /// Charges the commands of one apply batch.
     pub(crate) fn charge(&self, costs: &[WriteCost], now: Instant) {
-        let heavy_price = heavy_price_in(costs);
-
         let mut accounts = self.accounts.lock();
-        for of_tenant in turns_in(costs) {
+        for of_tenant in costs.chunk_by(|one, next| one.tenant == next.tenant) {
             let tenant = of_tenant[0].tenant;
-            let price = if is_heavy(of_tenant) { heavy_price } else { 1 };
+            if of_tenant.iter().any(|cost| cost.is_bulk()) {
+                accounts.bulk_at.insert(tenant, now);
+            }
+
             let of_clients = of_tenant.iter().filter(|cost| !cost.is_reclaim);
-            let cost: Duration = of_clients.map(|cost| cost.earned_in(price)).sum();
+            let cost: Duration = of_clients.map(|cost| cost.earned_in(accounts.bulk_at.len())).sum();
             // The cell's own commands are neither a flood nor a neighbour.
             if tenant == TenantId(0) || cost.is_zero() {
                 continue;
@@ -137,6 +133,7 @@ impl WritePace {
 
         if now >= accounts.pruned_at + BURST {
             accounts.earned_at.retain(|_, earned_at| *earned_at > now);
+            accounts.bulk_at.retain(|_, bulk_at| *bulk_at + BURST > now);
             accounts.pruned_at = now;
         }
     }
@@ -159,7 +156,7 @@ mod tests {
     const FLOOD: TenantId = TenantId(1);
 
     fn write(pace: &WritePace, tenant: TenantId, bytes: usize, now: Instant) {
-        pace.charge(&[WriteCost { tenant, bytes, apply_time: Duration::ZERO, is_reclaim: false }], now);
+        pace.charge(&[WriteCost { tenant, bytes, writes: 1, apply_time: Duration::ZERO, is_reclaim: false }], now);
     }
 
     #[test]
@@ -176,7 +173,8 @@ mod tests {
     #[test]
     fn expensive_commands_pay_for_their_time_in_apply() {
         let (pace, now) = (WritePace::default(), Instant::now());
-        let cost = WriteCost { tenant: FLOOD, bytes: 10, apply_time: Duration::from_secs(1), is_reclaim: false };
+        let cost =
+            WriteCost { tenant: FLOOD, bytes: 10, writes: 1, apply_time: Duration::from_secs(1), is_reclaim: false };
         pace.charge(&[WriteCost { is_reclaim: true, ..cost }; 100], now);
         pace.charge(&[cost], now);
         assert!(!pace.is_noisy(FLOOD, now), "neither reclaims nor one stall are a flood");
@@ -197,7 +195,7 @@ mod tests {
     fn a_busy_control_plane_stays_protected_although_its_commands_are_slow() {
         let pace = WritePace::default();
         let apply_time = Duration::from_micros(200);
-        let cost = WriteCost { tenant: TenantId(2), bytes: 2_000, apply_time, is_reclaim: false };
+        let cost = WriteCost { tenant: TenantId(2), bytes: 2_000, writes: 1, apply_time, is_reclaim: false };
         let end = write_for_a_minute(&pace, cost, 200, Instant::now());
         assert!(pace.has_modest_writer_beside(FLOOD, end));
     }
@@ -205,50 +203,51 @@ mod tests {
     #[test]
     fn a_flood_of_small_commands_stays_noisy_although_they_are_fast() {
         let pace = WritePace::default();
-        let cost = WriteCost { tenant: FLOOD, bytes: 256, apply_time: Duration::from_micros(5), is_reclaim: false };
+        let cost =
+            WriteCost { tenant: FLOOD, bytes: 256, writes: 1, apply_time: Duration::from_micros(5), is_reclaim: false };
         let end = write_for_a_minute(&pace, cost, 1_200, Instant::now());
         assert!(pace.is_noisy(FLOOD, end));
     }
 
-    /// Returns whether the first of the tenants is noisy, after each has had a twentieth of the
-    /// time of `apply` for a minute. A control plane writes in each batch too, and stays modest.
-    fn is_noisy_among(tenants: u32) -> bool {
-        let (pace, mut now) = (WritePace::default(), Instant::now());
-        let cost = |id, micros| WriteCost {
-            tenant: TenantId(id),
-            bytes: 100,
-            apply_time: Duration::from_micros(micros),
-            is_reclaim: false,
-        };
-        let mut batch = Vec::from_iter((1..=tenants).map(|id| cost(id, 5_000)));
-        batch.extend([cost(1_000, 100); 9]);
+    /// Charges a minute in which each of the tenants writes 1,000 keys a second in bulk, beside a
+    /// control plane. Returns its end.
+    fn write_in_bulk(pace: &WritePace, tenants: u32, began: Instant) -> Instant {
+        let apply_time = Duration::from_micros(500);
+        let cost = |id, writes| WriteCost { tenant: TenantId(id), bytes: 100, writes, apply_time, is_reclaim: false };
 
+        let mut now = began;
         for _ in 0..600 {
             now += Duration::from_millis(100);
-            pace.charge(&batch, now);
+            // Paced txns come one by one.
+            for id in 1..=tenants {
+                pace.charge(&[cost(id, 100)], now);
+            }
+            pace.charge(&[cost(1_000, 1); 9], now);
         }
         assert!(!pace.is_noisy(TenantId(1_000), now) && pace.has_modest_writer_beside(FLOOD, now));
-        pace.is_noisy(FLOOD, now)
+        now
     }
 
     #[test]
-    fn tenants_that_fill_apply_together_are_noisy_although_each_is_within_its_part() {
-        assert!(!is_noisy_among(1));
-        assert!(is_noisy_among(20));
+    fn tenants_with_bulk_txns_are_noisy_together_although_each_is_within_its_part() {
+        let pace = WritePace::default();
+        let end = write_in_bulk(&pace, 20, Instant::now());
+        assert!((1..=20).all(|id| pace.is_noisy(TenantId(id), end)));
+
+        let end = write_in_bulk(&pace, 1, end);
+        assert!(!pace.is_noisy(FLOOD, end));
+        assert_eq!(pace.accounts.lock().bulk_at.len(), 1);
     }
 
     #[test]
-    fn a_tenant_with_several_heavy_turns_in_a_batch_counts_once() {
-        let cost = |id, micros| WriteCost {
-            tenant: TenantId(id),
-            bytes: 100,
-            apply_time: Duration::from_micros(micros),
-            is_reclaim: false,
-        };
-        let (heavy, light) = (cost(1, 5_000), cost(2, 100));
+    fn one_bulk_txn_in_a_crowd_leaves_its_tenant_modest() {
+        let pace = WritePace::default();
+        let end = write_in_bulk(&pace, 200, Instant::now());
 
-        assert_eq!(heavy_price_in(&[heavy, light, heavy, light, heavy]), 1);
-        assert_eq!(heavy_price_in(&[heavy, cost(3, 5_000), heavy]), 2);
+        let tenant = TenantId(2_000);
+        let cost = WriteCost { tenant, bytes: 100, writes: 128, apply_time: Duration::ZERO, is_reclaim: false };
+        pace.charge(&[cost], end);
+        assert!(pace.accounts.lock().earned_at[&tenant] <= end + BURST / 2);
     }
 
     #[test]

@@ -199,7 +199,6 @@ impl raft::StateMachine for CellStateMachine {
             entries.into_iter().map(|entry| (entry.wanted, (entry.index, entry.commands))).unzip();
 
         self.costs.clear();
-        let mut writes = 0;
         let mut began = Instant::now();
         let applied = self.state_machine.apply_round(&entries, |entry, place, tenant, outcome| {
             let ended = Instant::now();
@@ -207,19 +206,19 @@ impl raft::StateMachine for CellStateMachine {
             self.costs.push(WriteCost {
                 tenant,
                 bytes: entries[entry].1[place].len(),
+                writes: outcome.result.as_ref().map_or(0, writes_of),
                 apply_time: ended - began,
                 is_reclaim,
             });
             began = ended;
 
-            writes += outcome.result.as_ref().map_or(0, writes_of);
             let is_wanted = wanted[entry].get(place).copied().unwrap_or(false);
             let held = if is_wanted { self.undelivered.hold(tenant, outcome.data_bytes()) } else { None };
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
         })?;
 
         self.turns.writes.charge(&self.costs, began);
-        self.background.reclaimer.count_writes(writes);
+        self.background.reclaimer.count_writes(self.costs.iter().map(|cost| cost.writes).sum());
         answers.truncate(applied);
         Ok(answers)
     }
