@@ -191,7 +191,8 @@ impl<R: Send + 'static> Node<R> {
         let is_its_write = |_, _, command: &Glance| command.owner == Some(tenant) && command.is_write();
         let Some(doubt) = self.count_in_doubt(fatal.index, &reach, is_its_write) else { return };
         let may_lose = doubt.commands > 0;
-        if may_lose && waited_timeouts < PATIENCE_TIMEOUTS && !verdict::are_all_blocked(&self.conf.state, reports) {
+        let has_waited = waited_timeouts >= PATIENCE_TIMEOUTS || self.was_awaited(&reach.away, fatal.index);
+        if may_lose && !has_waited && !verdict::are_all_blocked(&self.conf.state, reports) {
             self.inquiry.doubted = Some(fatal);
             return;
         }
@@ -213,6 +214,16 @@ impl<R: Send + 'static> Node<R> {
             self.inquiry.stopped.insert(tenant, index);
             self.inquiry.skipped = Some(fatal.order());
         }
+    }
+
+    /// Returns whether an order behind the entry `from` has gone on without all these members.
+    ///
+    /// m3 is down, and a leader has waited for it at acme's command in entry 10. Globex's command
+    /// in entry 11 then ends that leader. The next one does not wait for m3 again.
+    fn was_awaited(&self, away: &[u64], from: u64) -> bool {
+        let entries = (from..=self.raw.raft.raft_log.last_index()).filter_map(|index| self.commands_at(index));
+        let mut records = entries.filter_map(|entry| StopNote::missing_in(&entry, Glance::at(entry.first()?).tenant));
+        records.any(|record| away.iter().all(|id| record.away.contains(id)))
     }
 
     fn note_about(&self, fatal: FatalCommand, tenant: TenantId) -> StopNote {

@@ -88,6 +88,14 @@ fn no_seed_breaks_a_promise() {
     assert!(acknowledged > 20 * (last - first), "runs in which nothing happens show nothing: {acknowledged}");
 }
 
+/// In these seeds four tenants exhaust the memory while a member is down.
+#[test]
+fn leaders_that_die_in_turn_wait_once_for_a_member_that_is_down() {
+    for seed in [65, 420] {
+        assert_eq!(run_fatal(seed, Bug::None).err(), None, "seed {seed}");
+    }
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     for seed in 0..20 {
