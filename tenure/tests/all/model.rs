@@ -171,6 +171,11 @@ impl World {
             World { rng, bug, hosts: BTreeMap::new(), model: Model::default(), mark: None, serial: 0, token: 0, dir };
         let hosts = futures::future::join_all(NAMES.map(|name| Host::start(world.builder(name)))).await;
         world.hosts.extend(NAMES.into_iter().zip(hosts));
+
+        // A new cell can restore only once its leader has heard the versions of all members.
+        world.set_mark(NAMES[0]).await;
+        world.restore(NAMES[0], None).await;
+        world.mark = None;
         world
     }
 
