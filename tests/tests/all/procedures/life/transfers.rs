@@ -12,7 +12,7 @@ use tenure_provisioner::transfer::backup::{BackupReader, Until};
 use tenure_provisioner::transfer::clone::{self, clone_tenant};
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::{self, Comeback, check_file, from_backup, from_file};
-use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step};
+use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step, TransferError};
 
 use super::bug::Bug;
 use super::cell::SimCell;
@@ -46,6 +46,12 @@ impl Manner {
             }
         }
     }
+}
+
+/// A source was restored, and has had no write since. A stopped import of it cannot tell whether
+/// the copy is older or newer than that restore, and asks.
+fn doubts_a_leap(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(TransferError::CopyKept { why, .. }) if why.contains("its revision has leapt"))
 }
 
 impl Life {
@@ -143,7 +149,21 @@ impl Life {
     async fn run(&mut self, cells: &[SimCell], transfer: Transfer, manner: Manner) -> Result<()> {
         let Transfer { source, to, allowed, may_refuse } = &transfer;
         self.note(format!("  to {}, {manner:?}", self.slots[*to]));
-        match manner.run(async |progress| self.call(cells, source, *to, progress).await).await {
+        let mut ended = manner.run(async |progress| self.call(cells, source, *to, progress).await).await;
+        if let Some(Err(error)) = &ended
+            && doubts_a_leap(error)
+        {
+            self.note("  cancelled and repeated, as the refusal advises");
+            let slot = &self.slots[*to];
+            cells[slot.cell]
+                .admin()
+                .client
+                .cancel_restore(api::CancelRestoreRequest { name: slot.name.clone() })
+                .await?;
+            ended = Some(self.call(cells, source, *to, &Silent).await);
+        }
+
+        match ended {
             None => self.stopped = Some(transfer),
             Some(Err(error)) => {
                 ensure!(may_refuse, "the procedure is refused: {error:#}");
