@@ -266,14 +266,18 @@ impl World {
         self.host(name).campaigns.push(async move { client.campaign(ELECTION, name, TTL).await }.boxed());
 
         let mut looks = tokio::time::interval(Duration::from_millis(20));
+        let (mut patience, mut deposes_at) = (8, 8);
         for look in 1_usize.. {
             self.hosts.values_mut().for_each(Host::collect_wins);
             if self.hosts.values().any(|host| !host.leaders.is_empty()) {
                 break;
             }
             // The first candidate may be one of a host that was killed, or of before a restore.
-            if look.is_power_of_two() && look >= 8 {
+            // A restore brings many of those back, so the patience grows slowly.
+            if look == deposes_at {
                 self.depose(name).await?;
+                patience += 2;
+                deposes_at += patience;
             }
             looks.tick().await;
         }
