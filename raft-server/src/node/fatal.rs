@@ -191,8 +191,8 @@ impl<R: Send + 'static> Node<R> {
         let is_its_write = |_, _, command: &Glance| command.owner == Some(tenant) && command.is_write();
         let Some(doubt) = self.count_in_doubt(fatal.index, &reach, is_its_write) else { return };
         let may_lose = doubt.commands > 0;
-        let has_waited = waited_timeouts >= PATIENCE_TIMEOUTS || self.was_awaited(&reach.away, fatal.index);
-        if may_lose && !has_waited && !verdict::are_all_blocked(&self.conf.state, reports) {
+        let has_patience = waited_timeouts < PATIENCE_TIMEOUTS && !verdict::are_all_blocked(&self.conf.state, reports);
+        if may_lose && has_patience && !self.was_awaited(&reach.away, fatal.index) {
             self.inquiry.doubted = Some(fatal);
             return;
         }
