@@ -293,7 +293,7 @@ impl Inner {
         }
         if answer.has_newer_backup {
             return Err(Status::failed_precondition(format!(
-                "{name} has not written the backup in the older release's format yet: mend what tenurectl backup \
+                "{name} has not written the backup in the older release's format yet: fix what tenurectl backup \
                  status shows, and repeat the command"
             )));
         }

@@ -56,7 +56,7 @@ pub enum MomentError {
     ClocksChanged,
     #[error("{0:?} names no single time zone on this machine: give an offset such as +01:00")]
     Zone(String),
-    #[error("this machine's time zone is unknown: mend TZ or /etc/localtime, or give an offset such as +01:00")]
+    #[error("this machine's time zone is unknown: fix TZ or /etc/localtime, or give an offset such as +01:00")]
     LocalZone,
 }
 

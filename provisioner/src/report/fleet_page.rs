@@ -113,7 +113,7 @@ impl<'a> FleetPage<'a> {
         let problems = |cell: &CellReport| cell.findings.iter().filter(|finding| finding.is_problem).count() as u64;
         let affected = self.cells.iter().filter(|cell| problems(cell) > 0).count() as u64;
         let verdict = match self.cells.iter().map(problems).sum() {
-            0 => notice("good", "No problems.", "tenurectl check finds nothing to mend."),
+            0 => notice("good", "No problems.", "tenurectl check finds nothing to fix."),
             all => {
                 let headline = format!("{} in {}.", counted(all, "problem"), counted(affected, "cell"));
                 notice("bad", &headline, "The findings below say what to do.")

@@ -28,14 +28,14 @@ impl Finding {
     /// Internal. Returns whether the finding is gone once its command has run. Only such a command
     /// may be offered as a remedy.
     #[doc(hidden)]
-    pub fn is_mended_by_command(&self) -> bool {
+    pub fn is_fixed_by_command(&self) -> bool {
         MENDING_COMMANDS.iter().any(|command| self.remedy.starts_with(command))
     }
 
     /// Internal. Returns the text that stands before the command.
     #[doc(hidden)]
     pub fn text(&self) -> String {
-        if !self.is_problem || self.is_mended_by_command() {
+        if !self.is_problem || self.is_fixed_by_command() {
             return self.what.clone();
         }
 

@@ -246,7 +246,7 @@ impl Planner<'_> {
 
         let record = lookup.late_templates.get(&object.facts().uid[..])?;
         blocked(format!(
-            "{record} cannot come back before it, so its pods would run other templates: mend that, or say --except"
+            "{record} cannot come back before it, so its pods would run other templates: fix that, or say --except"
         ))
     }
 }

@@ -237,7 +237,7 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
     let working = voters().filter(|member| member.health.as_ref().is_none_or(|health| health.is_up)).count();
     match status.problem.as_str() {
         "" if 2 * working <= voters().count() => bail!(
-            "only {working} of {} voters make progress: mend what the others fail at, as in \
+            "only {working} of {} voters make progress: fix what the others fail at, as in \
              docs/operations/sick-machines.md or on the page that they name",
             voters().count()
         ),

@@ -91,6 +91,6 @@ fn data(report: &CellReport) -> Value {
 
 fn finding_data(finding: &Finding) -> Value {
     let mut data = json!(finding);
-    data["mends"] = finding.is_mended_by_command().into();
+    data["fixes"] = finding.is_fixed_by_command().into();
     data
 }

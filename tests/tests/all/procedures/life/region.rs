@@ -96,7 +96,7 @@ fn follow_advice(cells: &mut [SimCell], runtime: &Runtime) -> Result<()> {
         back_up(cells, runtime)?;
         let checked = shell("tenurectl check -o json")?;
         let reports: Vec<Value> = serde_json::from_slice(&checked.stdout)?;
-        let mended = Vec::from_iter(findings.into_iter().filter(|finding| finding["mends"] == true));
+        let mended = Vec::from_iter(findings.into_iter().filter(|finding| finding["fixes"] == true));
         findings = reports.iter().flat_map(|report| report["findings"].as_array().unwrap().clone()).collect();
         let stays = mended.iter().find(|finding| findings.contains(finding));
         ensure!(stays.is_none(), "a remedy has not mended {stays:?}");

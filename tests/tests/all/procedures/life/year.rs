@@ -181,7 +181,7 @@ impl Year {
 
             let stays = problems.iter().find(|problem| mended.contains(*problem));
             ensure!(stays.is_none(), "a remedy has not mended {stays:?}");
-            mended = Vec::from_iter(problems.iter().filter(|problem| problem["mends"] == true).cloned());
+            mended = Vec::from_iter(problems.iter().filter(|problem| problem["fixes"] == true).cloned());
 
             // Well before a refusal stops counting by itself.
             ensure!(began.elapsed() < PATIENCE / 2, "the advice of check does not mend {problems:?}");
