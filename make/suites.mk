@@ -3,7 +3,7 @@
 .PHONY: shipped test-dist test-full test-rust test-go test-etcd test-apiserver test-operator test-cluster \
   release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages \
   test-install test-moments test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life \
-  sim-embedded sim-undo bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak \
+  sim-embedded sim-operator sim-undo bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak \
   bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
   bench-large bench-inside bench-embedded bench-micro bench-quiet-client
 
@@ -149,6 +149,10 @@ sim-life:
 
 sim-embedded:
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) $(MAKE) t P=tenure F=model::no_seed NEXTEST_PROFILE=seeds
+
+# The operator's simulations run a fixed number of seeds, because each counts its rare events.
+sim-operator:
+	TENURE_SIM_FIRST=$(FIRST) $(MAKE) t P=operator NEXTEST_PROFILE=seeds
 
 sim-undo: programs kubernetes-tools
 	TENURE_SIM_FIRST=$(FIRST) TENURE_SIM_SEEDS=$(SEEDS) TENURE_FULL=1 \

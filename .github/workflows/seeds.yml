@@ -16,6 +16,7 @@ jobs:
           - { target: sim-disasters, seeds: 5000 }
           - { target: sim-life, seeds: 600 }
           - { target: sim-embedded, seeds: 150 }
+          - { target: sim-operator }
           - { target: sim-undo, seeds: 48 }
     runs-on: ubuntu-24.04
     timeout-minutes: 300

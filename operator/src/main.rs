@@ -32,6 +32,8 @@ mod process;
 mod reason;
 mod reservations;
 mod returns;
+#[cfg(test)]
+mod seeds;
 mod tenant;
 mod unserved;
 

@@ -228,6 +228,7 @@ mod tests {
     use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
+    use crate::seeds::seeds;
 
     /// A cell whose pods and volumes change some time after they were told to.
     struct ModelCell {
@@ -370,7 +371,7 @@ mod tests {
     #[test]
     fn no_step_costs_the_majority_and_every_cell_settles() {
         let mut replaced = 0;
-        for seed in 0..1_000 {
+        for seed in seeds(1_000) {
             let mut random = StdRng::seed_from_u64(seed);
             let mut cell = ModelCell::new();
             for round in 0..1_500 {
@@ -395,7 +396,7 @@ mod tests {
 
     #[test]
     fn a_replacement_takes_one_volume_however_late_the_operator_looks() {
-        for seed in 0..100 {
+        for seed in seeds(100) {
             let (mut random, mut cell) = (StdRng::seed_from_u64(seed), ModelCell::new());
             for round in 0..2_000 {
                 if round == 1_000 {

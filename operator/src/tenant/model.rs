@@ -13,6 +13,7 @@ use crate::api::tenant::DeletionPolicy;
 use crate::jobs::TenantWork;
 use crate::problem::Problem;
 use crate::reason::Reason;
+use crate::seeds::seeds;
 use crate::unserved::LostTenants;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -223,7 +224,7 @@ impl ModelFleet {
 #[test]
 fn no_fault_gives_an_empty_store_and_every_tenant_settles() {
     let (mut moves, mut adoptions, mut abandonments) = (0, 0, 0);
-    'seeds: for seed in 0..5_000 {
+    'seeds: for seed in seeds(5_000) {
         let (mut random, mut fleet) = (StdRng::seed_from_u64(seed), ModelFleet::default());
         // The last line before a failure has its seed.
         eprintln!("seed {seed}");
