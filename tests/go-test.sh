@@ -35,9 +35,9 @@ if [ "${TENURE_FULL:-}" = 1 ]; then
 else
   # Most tests wait for timers, but cells lose their leaders beside too many other tests.
   cores=${TENURE_CORES:-$(../make/cores.sh)}
-  test_packages apiserver apiserver -p 3 -parallel $((cores + 1)) -timeout 40m <<< "$apiserver" &
+  test_packages apiserver apiserver -p $((cores > 1 ? 3 : 1)) -parallel $((cores + 1)) -timeout 40m <<< "$apiserver" &
   grep '/restore$' <<< "$etcd" | test_packages restore etcd -parallel $((2 * cores + 1)) -timeout 40m &
-  grep -v '/restore$' <<< "$etcd" | test_packages etcd etcd -p 2 -parallel $((cores + 1)) -timeout 40m
+  grep -v '/restore$' <<< "$etcd" | test_packages etcd etcd -p $((cores > 1 ? 2 : 1)) -parallel $((cores + 1)) -timeout 40m
   wait
 fi
 
