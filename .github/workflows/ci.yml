@@ -21,6 +21,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - name: Allow the user namespaces of the operator's tests
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Make room for the builds on the runner's disk
+        run: sudo rm -rf /usr/local/lib/android
       - run: .ci/run
         env:
           # A runner's disk is small, and no later build would use these files.

@@ -11,9 +11,10 @@ runs:
     - name: Allow the user namespaces of the operator's tests
       shell: bash
       run: echo 0 > /proc/sys/kernel/apparmor_restrict_unprivileged_userns
+    # Root does not own the checkout, and some tests run git with another HOME.
     - shell: bash
       run: |
-        git config --global --add safe.directory '*'
+        git config --system --add safe.directory '*'
         make/install.sh 'jq e2fsprogs xfsprogs'
     - uses: ./.github/actions/toolchain
     - uses: actions/setup-go@v6
