@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Member {{ $labels.instance }} runs, but makes no progress.
-          description: tenurectl cell status says what it fails at. The cell stops if it loses another member. Operations, "When a machine is sick".
+          description: tenurectl cell status says what it fails at. The cell stops if it loses another member. Operations, "Slow disks and unreliable networks".
       - alert: TenureClockOff
         expr: abs(tenure_member_time_seconds{job=~".*tenure.*"} - timestamp(tenure_member_time_seconds{job=~".*tenure.*"})) > 1
         for: 5m
