@@ -168,7 +168,8 @@ fn arrival(refusal: &ArrivalRefusal) -> (Code, &'static str) {
     match refusal {
         ArrivalRefusal::NotCapable => (
             Code::FailedPrecondition,
-            "some members run a release that cannot restore tenants: upgrade them first, or wait a second after a start",
+            "some members run a release that cannot restore tenants, or do not answer: upgrade or start them \
+             (tenurectl cell status), and repeat the command a second later",
         ),
         ArrivalRefusal::TenantExists => {
             (Code::AlreadyExists, "a tenant with this name exists: choose another name, or ask to replace it")
@@ -195,7 +196,8 @@ fn moving(refusal: &MoveRefusal) -> (Code, &'static str) {
     match refusal {
         MoveRefusal::NotCapable => (
             Code::FailedPrecondition,
-            "some members run a release that cannot move tenants: upgrade them first, or wait a second after a start",
+            "some members run a release that cannot move tenants, or do not answer: upgrade or start them \
+             (tenurectl cell status), and repeat the command a second later",
         ),
         MoveRefusal::Other => (Code::Aborted, "another move of the tenant is under way: try again in some seconds"),
         MoveRefusal::GivenUp => (Code::Aborted, "the move took too long and was given up: begin it again"),

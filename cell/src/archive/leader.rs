@@ -122,7 +122,8 @@ impl Leader for CellLeader {
     async fn fork(&self) -> Result<(), String> {
         let cell = self.cell()?;
         if !cell.store.rules().have_timelines() {
-            return Err("the backup is another cell's, and some members run a release without timelines: upgrade them"
+            return Err("the backup is another cell's, and some members run a release without timelines or do not \
+                        answer: upgrade or start them"
                 .to_string());
         }
 

@@ -145,3 +145,13 @@ fn procedures_know_the_refusals_of_a_busy_or_mixed_cell() {
         assert_refused::<()>(Err(tenure_admin::with_reason(error.into())), wanted);
     }
 }
+
+/// A new cell keeps the first rules until each member has answered, also if all run this release.
+#[test]
+fn a_cell_with_old_rules_names_a_silent_member_as_a_cause() {
+    for refusal in [Refusal::Arrival(ArrivalRefusal::NotCapable), Refusal::Move(MoveRefusal::NotCapable)] {
+        let status = tonic::Status::from(CellError::from(refusal));
+
+        assert!(status.message().contains("or do not answer: upgrade or start them"), "{status}");
+    }
+}

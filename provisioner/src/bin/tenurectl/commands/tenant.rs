@@ -193,7 +193,7 @@ pub(crate) async fn protect(target: &Target, format: Format, name: String) -> an
     let (home, _) = target.tenant(&name).await?;
     // Version 0.1.0 would take the label and ignore it.
     if !home.features().protects_tenants {
-        bail!("not all members of cell {:?} can protect a tenant: upgrade them first", home.cell.name);
+        bail!("not all members of cell {:?} can protect a tenant: upgrade or start them first", home.cell.name);
     }
     labels(target, format, name, vec![format!("{PROTECTED_LABEL}=true")]).await
 }
