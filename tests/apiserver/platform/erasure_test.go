@@ -77,7 +77,12 @@ func (c customer) createPlane(ca string) *clientv3.Client {
 // awaitRecord waits until the operator would notice an erasure, and has the Secrets.
 func (c customer) awaitRecord() {
 	uid := c.sh("kubectl get tenantcontrolplane shop -o jsonpath={.metadata.uid}")
-	harness.Await(c.t, "the record of the plane", func() bool { return strings.Contains(c.stored()["shop"].Labels["tenure.dev/plane"], uid) })
+	harness.Await(c.t, "the record of the plane and its keys", func() bool {
+		labels := c.stored()["shop"].Labels
+		// The operator may record a plane before its first key, and then gives revision 0 for that key.
+		hasKeys := !strings.HasPrefix(labels["tenure.dev/history-anchor"], "0 ")
+		return strings.Contains(labels["tenure.dev/plane"], uid) && hasKeys
+	})
 	c.awaitReason("tenant/shop", "SecretsSaved", "Sealed")
 }
 
