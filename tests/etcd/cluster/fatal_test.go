@@ -43,6 +43,12 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 	before := put(t, culprit, "kept", "value").Header.Revision
 	f.writes(50)
 
+	failure := "has failed while it applied"
+	if key == "planted-panic" {
+		// A member survives a panic, and so has no death to report.
+		failure = "has failed, and is undone"
+	}
+
 	firstRun := c.Members[0].Run()
 	go func() { _, _ = culprit.Put(harness.Context(t), key, "") }()
 	// The harness keeps only the last lines of a log.
@@ -50,7 +56,7 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 	harness.Await(t, "all members serve again", func() bool {
 		for _, m := range c.Members {
 			m.RestartIfEnded()
-			hasFailed[m] = hasFailed[m] || m.Says("has failed while it applied")
+			hasFailed[m] = hasFailed[m] || m.Says(failure)
 			namesTenant = namesTenant || m.Says(`"tenant":"culprit"`)
 			if starts := m.Run() - firstRun + 1; starts > startsMax {
 				t.Fatalf("%s has needed %d starts", m.Name, starts)
