@@ -85,7 +85,8 @@ func TestAYear(t *testing.T) {
 	}
 	has("imported")
 	until(page(t, "continuous-backup", "backup status"))
-	early := time.Now().Format(time.RFC3339)
+	// The format drops the fraction, and the moment must not lie before the first compaction.
+	early := time.Now().Add(time.Second).Format(time.RFC3339)
 	until("tenurectl backup verify acme --at " + early)
 
 	w := startWriter(t, cp)
