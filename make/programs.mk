@@ -43,7 +43,8 @@ env:
 $(ARM64_GLIBC):
 	deploy/packaging/arm64-glibc.sh $@
 
-# The full tier runs the newest Kubernetes, for which go fetches the newer Go that it needs.
+# The full tier runs the newest Kubernetes and a kine that serves it. Both need a newer Go.
+NEWER_GO = GOTOOLCHAIN=go1.27.3
 KUBERNETES_MODULE = tests/$(if $(TENURE_FULL),kubernetes,apiserver)
 KUBERNETES = $(shell sed -n 's|.*k8s.io/kubernetes \(v[^ ]*\).*|\1|p' $(KUBERNETES_MODULE)/go.mod)
 KUBERNETES_VERSION = -X k8s.io/component-base/version.gitVersion=$(KUBERNETES)
@@ -58,12 +59,12 @@ etcd etcd-tools helm kine kubernetes kubernetes-tools lint: export GOGC = 400
 kubernetes-tools: helm kubernetes $(if $(TENURE_FULL),kine)
 
 kine: needs-go
-	GOBIN=$(abspath $(TENURE_TOOLS)) go install github.com/k3s-io/kine@v0.17.6
+	GOBIN=$(abspath $(TENURE_TOOLS)) $(NEWER_GO) go install github.com/k3s-io/kine@v0.17.10
 
 kubernetes: needs-go prebuilt
 	@mkdir -p $(TENURE_TOOLS)
 	$(if $(TAKES_PREBUILT),cp -f $(addprefix $(PREBUILT)/bin/kube,-apiserver -controller-manager -scheduler ctl) $(TENURE_TOOLS),\
-	  cd $(KUBERNETES_MODULE) && $(if $(TENURE_FULL),GOTOOLCHAIN=go1.27.3) go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
+	  cd $(KUBERNETES_MODULE) && $(if $(TENURE_FULL),$(NEWER_GO)) go build -ldflags "-s -w $(KUBERNETES_VERSION)" -o $(TENURE_TOOLS)/ tool)
 
 etcd-tools: etcd $(if $(TENURE_FULL),needs-haproxy)
 	cc -shared -fPIC -O2 -Wall -Wextra -Werror -o $(TENURE_TOOLS)/faults.so tests/harness/faults/faults.c -ldl
