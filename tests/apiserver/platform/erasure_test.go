@@ -79,7 +79,7 @@ func (c customer) awaitRecord() {
 	uid := c.sh("kubectl get tenantcontrolplane shop -o jsonpath={.metadata.uid}")
 	harness.Await(c.t, "the record of the plane and its keys", func() bool {
 		labels := c.stored()["shop"].Labels
-		// The operator may record a plane before its first key, and then gives revision 0 for that key.
+		// The anchor has revision 0 while the operator has seen the plane, but none of its keys.
 		hasKeys := !strings.HasPrefix(labels["tenure.dev/history-anchor"], "0 ")
 		return strings.Contains(labels["tenure.dev/plane"], uid) && hasKeys
 	})
