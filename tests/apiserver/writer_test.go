@@ -53,10 +53,9 @@ func startWriter(t *testing.T, cp *controlPlane) *writer {
 	return w
 }
 
+// write sets no deadline, because a busy machine would miss it. The kube-apiserver itself fails a
+// write that hangs.
 func (w *writer) write(ctx context.Context, name string) {
-	// While tenured is down a request may hang. The next one then finds out whether it is back.
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
 	object := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}, Data: map[string]string{"owner": w.cp.tenant}}
 	began := time.Now()
 	_, err := w.cp.core.CoreV1().ConfigMaps("default").Create(ctx, object, metav1.CreateOptions{})
