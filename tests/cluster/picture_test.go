@@ -11,14 +11,19 @@ const container = "kubectl -n shop get pods -o jsonpath='{..containerID} {..rest
 
 // TestWholePicture hosts two customers. One has a node with an application, which must notice
 // nothing of what happens to the store, and must come back after its deletion.
+//
+// The test gives node3 up for good. So a test that needs node3 belongs in a file whose name sorts
+// before this one, because Go runs tests in that order.
 func TestWholePicture(t *testing.T) {
 	needsRig(t, "starts and kills nodes")
 	c := installed(t)
 	c.sh("%s image controllers:rig kube-controller-manager kube-scheduler; %[1]s image busybox:rig busybox", rig)
 	acme, globex := c.startPlane("acme"), c.startPlane("globex")
 	planes := []plane{acme, globex}
-	c.sh("%s start 4 %s", rig, acme.kubeconfig)
-	defer c.sh("%s kill 4", rig)
+
+	// A node keeps its disk when it is killed, so the customer gets one that no other test starts.
+	c.sh("%s start 9 %s", rig, acme.kubeconfig)
+	defer c.sh("%s kill 9", rig)
 	acme.sh("kubectl create -f tests/cluster/testdata/shop.yaml")
 	page, first := acme.shopPage(), acme.sh(container)
 	harness.Equal(t, "the other customer's nodes and pods", globex.sh("kubectl get nodes,pods -A -o name"), "")
@@ -74,7 +79,7 @@ func TestWholePicture(t *testing.T) {
 
 // shopPage waits for the application. Its page is a random text that it keeps on its volume.
 func (p plane) shopPage() string {
-	return p.await(`^[-0-9a-f]{36}$`, `%s on 4 timeout 5 busybox wget -qO- "http://$(kubectl -n shop get pods -o jsonpath='{.items[0].status.podIP}'):8080"`, rig)
+	return p.await(`^[-0-9a-f]{36}$`, `%s on 9 timeout 5 busybox wget -qO- "http://$(kubectl -n shop get pods -o jsonpath='{.items[0].status.podIP}'):8080"`, rig)
 }
 
 // replaceNode gives the member of the dead node3 up as the manual says, and adds a node for it.
