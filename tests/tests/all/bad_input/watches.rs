@@ -174,6 +174,14 @@ async fn watches_of_the_past_that_nobody_reads_are_bounded_in_bytes() {
     scene.close(2 * 256 * MIB + ENGINE_BYTES).await;
 }
 
+/// The events of a watch response. [`WatchResponse`] copies all earlier events for each one that it
+/// decodes, which blocks the test's threads for half a minute at 100 MiB.
+#[derive(prost::Message)]
+struct LargeResponse {
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    events: Vec<Bytes>,
+}
+
 /// One delete removes all keys of a tenant. Each watcher that wants the previous values has to read
 /// them for itself.
 #[tokio::test(flavor = "multi_thread")]
@@ -193,8 +201,8 @@ async fn watchers_of_a_revision_that_replaced_very_much_are_served_one_after_the
     }
     // A stream that was read makes way for the next one. The order is up to the server.
     let reads = unread.into_iter().map(|mut call| async move {
-        let response: WatchResponse = soon("the delete", call.answers.message()).await.unwrap();
-        assert_eq!(response.event_count(), keys);
+        let response: LargeResponse = soon("the delete", call.answers.message()).await.unwrap();
+        assert_eq!(response.events.len(), keys);
     });
     reads.collect::<JoinSet<()>>().join_all().await;
     scene.neighbour.works().await;
