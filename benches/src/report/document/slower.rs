@@ -4,7 +4,14 @@ use super::figures::{Figures, Pair, pair};
 use super::markdown::{Table, escape, figure, ratio};
 use super::sections::{large, members, tail};
 
-const SECTIONS: [&str; 5] = ["plain", "tls", "tenants", "tenants-tls", "three members"];
+/// Each section's name in the report, and its title on the page.
+const SECTIONS: [(&str, &str); 5] = [
+    ("plain", "one tenant without TLS"),
+    ("tls", "one tenant with TLS"),
+    ("tenants", "many tenants without TLS"),
+    ("tenants-tls", "many tenants with TLS"),
+    ("three members", "three members"),
+];
 
 /// Smaller differences are left out: they change sides from run to run.
 const DIFFERENCE: f64 = 1.05;
@@ -31,10 +38,10 @@ fn table(rows: impl IntoIterator<Item = (String, Pair, bool)>) -> String {
 /// One row for each case and figure.
 fn of_cases(figures: Figures<'_>, names: &[(&str, &str, bool)]) -> Vec<(String, Pair, bool)> {
     let mut rows = Vec::new();
-    for section in SECTIONS {
+    for (section, title) in SECTIONS {
         for (case, entry) in figures.cases(section) {
             for (name, what, more_is_better) in names {
-                rows.push((format!("{section}: {}, {what}", escape(case)), pair(entry, name), *more_is_better));
+                rows.push((format!("{title}: {}, {what}", escape(case)), pair(entry, name), *more_is_better));
             }
         }
     }
