@@ -82,7 +82,9 @@ struct Round<V> {
     /// The index of its last sample, and when that was taken.
     index: u64,
     taken_at: Instant,
-    /// The samples have every change since the backup's last object.
+    /// The backup's last object is known to be this cell's past.
+    is_proven: bool,
+    /// The samples have every change since that object.
     is_continuous: bool,
     is_cell_changed: bool,
     /// The clock has jumped after its last second.
@@ -310,6 +312,7 @@ impl<V> Round<V> {
             until_seconds: last.seconds.max(from_seconds),
             index: last.index,
             taken_at: last.taken_at,
+            is_proven: end.is_proven,
             is_continuous,
             is_cell_changed: !is_continuous || sampled.iter().any(|second| second.is_cell_changed),
             is_cut,
@@ -324,6 +327,9 @@ impl<V> Round<V> {
 
     /// Returns whether the round has nothing to tell but that time has passed, and the last object
     /// has told that less than `quiet_seconds` ago.
+    ///
+    /// The backup ends at second 100, and no tenant changes. With 5 quiet seconds, a round up to
+    /// second 104 writes nothing, and one up to 105 writes an object.
     fn is_quiet_after(&self, head: Option<ChainLink>, quiet_seconds: i64) -> bool {
         let Some(head) = head else { return false };
         let is_soon_after = head.era == self.era && self.until_seconds < head.until + quiet_seconds;
@@ -333,6 +339,8 @@ impl<V> Round<V> {
 
     /// Returns the changed tenants that the backup follows. It does not go on after a tenant's end,
     /// and does not begin with one that it leaves out, such as a forwarding record.
+    ///
+    /// The backup has acme's deletion. A new leader still finds acme's rows, and writes no section.
     fn tenants_to_write(&self, known: &Known) -> Vec<TenantId> {
         let mut wanted = Vec::new();
         for (id, steps) in &self.steps {
@@ -345,6 +353,40 @@ impl<V> Round<V> {
             }
         }
         wanted
+    }
+
+    /// Returns whether the backup has a tenant as it is at the end of the round.
+    ///
+    /// The backup has acme up to revision 10, and a new leader finds acme there too. Acme needs no
+    /// section. It needs one if the cell cannot prove that the backup is its own past, because that
+    /// revision may have other contents there.
+    fn is_unchanged(&self, known: &Listed) -> bool {
+        let steps = &self.steps[&TenantId(known.id)];
+        let sample = &steps[steps.len() - 1].sample;
+        if known.revision != sample.revision || sample.has_ended() {
+            return false;
+        }
+
+        // In a continuous round only a change makes a step.
+        let is_needless_step = !self.is_continuous && self.is_proven && has_rested(known, steps);
+        is_needless_step || PlantedBug::SettingsNeedRevision.is_planted()
+    }
+
+    /// Returns whether an amendment can tell all that has changed. It tells nothing of the cell's
+    /// former folders, nor of a tenant that has vanished without a last section.
+    ///
+    /// The cell has dropped acme's rows. An amendment will do if the backup or this round has
+    /// acme's last section. Otherwise only a whole catalog ends acme.
+    fn can_amend(&self, wish: &CatalogWish, former_folders: &[String], known: &Known, draft: &Draft) -> bool {
+        let Some(before) = &wish.before else { return false };
+        if !self.is_continuous || before.former_folders != former_folders {
+            return false;
+        }
+
+        self.dropped.iter().all(|id| {
+            let tracked = known.tenants.get(&id.0).map(|tracked| &tracked.listed);
+            draft.changed.get(&id.0).or(tracked).is_none_or(Listed::is_gone)
+        })
     }
 
     fn state(&self, id: TenantId, seconds: i64, index: u64, sample: &Arc<TenantSample>) -> PastState<V> {
@@ -365,6 +407,9 @@ impl<V> Round<V> {
     }
 
     /// Returns a tenant's first state that can still be copied, and the seconds after it.
+    ///
+    /// Acme has the revisions 10, 20 and 30 in the seconds 101 to 103, and is reclaimed up to
+    /// revision 20. The copy has second 102, and 103 follows it.
     fn begin_anew(&self, id: TenantId, reclaimed_revision: i64) -> (PastState<V>, RecordedSeconds) {
         let steps = &self.steps[&id];
         let first_whole = steps.iter().position(|step| step.sample.revision >= reclaimed_revision);
@@ -618,7 +663,7 @@ impl<L: Leader> BackupWriter<L> {
         let changed = {
             let known = session.known.lock();
             let mut changed = round.tenants_to_write(&known);
-            changed.retain(|id| known.tenants.get(&id.0).is_none_or(|of| !self.is_unchanged(&round, &of.listed)));
+            changed.retain(|id| known.tenants.get(&id.0).is_none_or(|of| !round.is_unchanged(&of.listed)));
             changed
         };
         let salts = self.load_salts(changed.iter().chain(&due).map(|id| id.0).collect()).await?;
@@ -781,19 +826,6 @@ impl<L: Leader> BackupWriter<L> {
         Ok(true)
     }
 
-    /// Returns whether the backup has a tenant as it is at the end of the round.
-    fn is_unchanged(&self, round: &Round<L::View>, known: &Listed) -> bool {
-        let steps = &round.steps[&TenantId(known.id)];
-        let sample = &steps[steps.len() - 1].sample;
-        if known.revision != sample.revision || sample.has_ended() {
-            return false;
-        }
-
-        // In a continuous round only a change makes a step.
-        let is_needless_step = !round.is_continuous && self.is_proven && has_rested(known, steps);
-        is_needless_step || PlantedBug::SettingsNeedRevision.is_planted()
-    }
-
     /// Returns the seconds with which a tenant continues its last section.
     async fn continue_tenant(&self, round: &Round<L::View>, id: TenantId) -> Result<RecordedSeconds, WriteError> {
         let steps = &round.steps[&id];
@@ -882,7 +914,10 @@ impl<L: Leader> BackupWriter<L> {
         let is_due = self.number > self.catalog_number + STEP * self.session.keeper.sizes.catalog_objects;
         let is_whole = wish.is_whole || is_due;
         let is_changed = !wish.forgotten.is_empty() || draft.changes_catalog || round.is_cell_changed;
-        if is_whole || (is_changed && !self.can_amend(round, draft, wish)) {
+        let timeline = self.session.leader.timeline();
+        let can_amend = round.can_amend(wish, &timeline.former_folders, &self.session.known.lock(), draft);
+
+        if is_whole || (is_changed && !can_amend) {
             let catalog = self.catalog(round, draft).await?;
             let stored = if wish.may_amend { catalog.clone().wrap(wish.name_list.as_deref()) } else { catalog.clone() };
             return Ok((self.put(round, draft, false, Some(stored)).await?, Some(catalog)));
@@ -893,21 +928,6 @@ impl<L: Leader> BackupWriter<L> {
             draft.amendments.push(amendment);
         }
         Ok((self.put(round, draft, false, None).await?, None))
-    }
-
-    /// Returns whether an amendment can tell all that has changed. It tells nothing of the cell's
-    /// former folders, nor of a tenant that has vanished without a last section.
-    fn can_amend(&self, round: &Round<L::View>, draft: &Draft, wish: &CatalogWish) -> bool {
-        let Some(before) = &wish.before else { return false };
-        if !round.is_continuous || before.former_folders != self.session.leader.timeline().former_folders {
-            return false;
-        }
-
-        let known = self.session.known.lock();
-        round.dropped.iter().all(|id| {
-            let tracked = known.tenants.get(&id.0).map(|tracked| &tracked.listed);
-            draft.changed.get(&id.0).or(tracked).is_none_or(Listed::is_gone)
-        })
     }
 
     /// Returns what the round changes in the catalog. It reads nothing of the other tenants.

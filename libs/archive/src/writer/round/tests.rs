@@ -1,6 +1,11 @@
 //! Each test has the name of a rule, and begins with the case in that rule's comment.
 
+use crate::wanted::{COPY_INFIX, COPY_LABEL};
+use tenure_storage::{Engine, MemoryEngine, NoObserver, StateMachine};
+
 use super::*;
+
+type View = <MemoryEngine as Engine>::View<'static>;
 
 const ACME: TenantId = TenantId(7);
 
@@ -38,6 +43,26 @@ fn backup_until(until: i64, index: u64, is_proven: bool) -> BackupEnd {
 
 fn listed_at(revision: i64) -> Listed {
     Listed { id: ACME.0, revision, ..Listed::default() }
+}
+
+fn known_with(listed: Listed) -> Known {
+    let mut known = Known::default();
+    super::note_listed(&mut known, listed, 100);
+    known
+}
+
+/// Returns a round with these states of acme, from second 101 and index 11 on. It is continuous if
+/// the backup is proven and ends at index 10.
+fn round_after(end: BackupEnd, states: &[Option<TenantSample>]) -> Round<View> {
+    let mut samples = Samples::default();
+    samples.base_index = 10;
+    for ((seconds, index), acme) in (101..).zip(11..).zip(states) {
+        samples.add(second(seconds, index, acme.clone()), true, true);
+    }
+
+    let machine = StateMachine::open(Arc::new(MemoryEngine::default()), Arc::new(NoObserver)).unwrap();
+    let (capture, _) = machine.store().capture();
+    Round::of(samples, capture, end).unwrap()
 }
 
 #[test]
@@ -97,6 +122,74 @@ fn push_unless_ended() {
     let deleted = TenantSample { is_deleted: true, ..acme_at(2) };
     let sampled = [second(100, 10, Some(deleted.clone())), second(101, 11, Some(deleted))].map(Arc::new);
     assert_eq!(super::collect_steps(&sampled, &mut TenantSamples::new(), 100, 0, true)[&ACME].len(), 1);
+}
+
+#[test]
+fn is_quiet_after() {
+    let end = backup_until(100, 10, true);
+    assert!(round_after(end, &vec![None; 4]).is_quiet_after(end.head, 5));
+    assert!(!round_after(end, &vec![None; 5]).is_quiet_after(end.head, 5));
+    assert!(!round_after(end, &[Some(acme_at(2))]).is_quiet_after(end.head, 5));
+
+    let quiet = || round_after(end, &[None]);
+    assert!(!Round { is_cell_changed: true, ..quiet() }.is_quiet_after(end.head, 5));
+    assert!(!Round { is_cut: true, ..quiet() }.is_quiet_after(end.head, 5));
+    assert!(!Round { era: 50, ..quiet() }.is_quiet_after(end.head, 5));
+}
+
+#[test]
+fn tenants_to_write() {
+    let deleted = TenantSample { is_deleted: true, ..acme_at(10) };
+    let round = round_after(backup_until(100, 9, true), &[Some(deleted)]);
+    assert_eq!(round.tenants_to_write(&known_with(Listed { gone_number: 2, ..listed_at(10) })), []);
+    assert_eq!(round.tenants_to_write(&known_with(listed_at(10))), [ACME]);
+    assert_eq!(round.tenants_to_write(&Known::default()), [ACME]);
+
+    let mut copy = TenantSample { name: format!("acme{COPY_INFIX}1").into(), ..acme_at(10) };
+    Arc::make_mut(&mut copy.profile).labels.insert(COPY_LABEL.to_string(), String::new());
+    assert_eq!(round_after(backup_until(100, 10, true), &[Some(copy)]).tenants_to_write(&Known::default()), []);
+}
+
+#[test]
+fn is_unchanged() {
+    let known = Listed { digest: acme_at(10).digest(), ..listed_at(10) };
+    let is_unchanged = |end, acme| round_after(end, &[Some(acme)]).is_unchanged(&known);
+
+    let of_last_leader = backup_until(100, 9, true);
+    assert!(is_unchanged(of_last_leader, acme_at(10)));
+    assert!(!is_unchanged(backup_until(100, 9, false), acme_at(10)));
+    assert!(!is_unchanged(of_last_leader, acme_at(11)));
+    assert!(!is_unchanged(of_last_leader, TenantSample { leases: 1, ..acme_at(10) }));
+    assert!(!is_unchanged(of_last_leader, TenantSample { is_deleted: true, ..acme_at(10) }));
+    assert!(!is_unchanged(backup_until(100, 10, true), acme_at(10)), "only a change makes a step here");
+}
+
+#[test]
+fn can_amend() {
+    let round = Round { dropped: vec![ACME], ..round_after(backup_until(100, 10, true), &[None]) };
+    let wish = CatalogWish::of(&mut Known { amendable: Some(Arc::default()), ..Known::default() }, Rules::NEWEST);
+    let gone = Listed { gone_number: 2, ..listed_at(10) };
+    let with_end = known_with(gone.clone());
+    let without_end = known_with(listed_at(10));
+    let ending = Draft { changed: [(ACME.0, gone)].into(), ..Draft::default() };
+
+    assert!(round.can_amend(&wish, &[], &with_end, &Draft::default()));
+    assert!(round.can_amend(&wish, &[], &without_end, &ending));
+    assert!(!round.can_amend(&wish, &[], &without_end, &Draft::default()));
+
+    assert!(!round.can_amend(&wish, &["former".to_string()], &with_end, &ending));
+    assert!(!round_after(backup_until(100, 9, true), &[None]).can_amend(&wish, &[], &with_end, &ending));
+    assert!(!round.can_amend(&CatalogWish { before: None, ..wish }, &[], &with_end, &ending));
+}
+
+#[test]
+fn begin_anew() {
+    let round = round_after(backup_until(100, 10, true), &[10, 20, 30].map(|revision| Some(acme_at(revision))));
+    for (reclaimed_revision, copied, later) in [(20, 102, &[103][..]), (0, 101, &[102, 103]), (99, 103, &[])] {
+        let (copy, recorded) = round.begin_anew(ACME, reclaimed_revision);
+        assert_eq!(copy.seconds, copied);
+        assert_eq!(recorded.marks.iter().map(|mark| mark.seconds).collect::<Vec<_>>(), later);
+    }
 }
 
 #[test]
