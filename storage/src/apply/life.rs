@@ -178,6 +178,9 @@ impl Registry {
 
     /// Raises each served tenant above all revisions that its clients may have seen. `known` has
     /// the revisions that the backup has, by name.
+    ///
+    /// The backup has acme up to revision 77, so acme rises to the clock's revision. Globex is
+    /// ahead of the clock there. Globex rises beyond that revision, and does not take acme along.
     fn raise_to_clock<R: Reader>(&mut self, pending: &mut Pending<R>, now_ms: i64, known: &BTreeMap<String, i64>) {
         for id in self.served() {
             let row = &self.tenants[&id].row;

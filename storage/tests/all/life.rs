@@ -230,16 +230,6 @@ fn members_compare_leases_users_and_the_profile_too() {
     }
 }
 
-#[test]
-fn a_tenant_that_is_ahead_of_the_clock_takes_no_other_along() {
-    let (mut cell, now_ms) = (Cell::new(), 1_800_000_000_000);
-    let tenants = ["ahead", "usual"].map(|name| cell.create(name));
-    let clock = tenure_storage::rise::clock_revision(now_ms);
-    let known = [("ahead".to_string(), 2 * clock), ("usual".to_string(), 77)].into();
-    cell.apply(TenantId(0), LifeCommand::RaiseToClock { now_ms, known }.into()).result.unwrap();
-    assert_eq!(tenants.map(|id| cell.reader(id).state().compact_revision), [3 * clock + 1_000_000_000, clock]);
-}
-
 // Each test below has the name of a rule in `apply/life.rs`, and the case in that rule's comment.
 
 #[test]
@@ -270,6 +260,16 @@ fn fork_tenants() {
     assert_ne!(after.timeline, before.timeline);
     assert_eq!((after.uid, after.parent, after.fork_revision), (before.uid, before.timeline, 2));
     assert_eq!(cell.profile(moved), record);
+}
+
+#[test]
+fn raise_to_clock() {
+    let (mut cell, now_ms) = (Cell::new(), 1_800_000_000_000);
+    let tenants = ["globex", "acme"].map(|name| cell.create(name));
+    let clock = tenure_storage::rise::clock_revision(now_ms);
+    let known = [("globex".to_string(), 2 * clock), ("acme".to_string(), 77)].into();
+    cell.apply(TenantId(0), LifeCommand::RaiseToClock { now_ms, known }.into()).result.unwrap();
+    assert_eq!(tenants.map(|id| cell.reader(id).state().compact_revision), [3 * clock + 1_000_000_000, clock]);
 }
 
 #[test]

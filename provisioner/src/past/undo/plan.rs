@@ -358,6 +358,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns whether a pod ran on a Node that is gone, and that this undo selects.
+    ///
+    /// The Node `n1` was deleted, and with it a pod of a DaemonSet that is between two templates.
+    /// An undo of `n1` brings that pod back with its template. An undo of the namespace does not.
     fn went_with_its_node(&self, pod: &StoredObject) -> bool {
         let Some(node_key) = pod.node_key() else { return false };
         self.cascade.selected.contains(&node_key[..]) && !self.survey.now.contains_key(&node_key)
@@ -408,12 +411,19 @@ impl<'a> Planner<'a> {
         None
     }
 
+    /// Returns whether an object's controller had finished in its last version.
+    ///
+    /// A pod of the Job `payout` ran at the moment. The Job was then completed by another pod, and
+    /// the namespace was deleted. The first pod would pay everybody again.
     fn has_owner_finished(&self, old: &StoredObject) -> bool {
         let owner = old.controller().and_then(|controller| self.owner_then(controller));
         owner.is_some_and(|owner| self.survey.last_version(owner).traits().is_finished)
     }
 
     /// Returns whether the history has an object's deletion, and its last version can be read.
+    ///
+    /// The Job `payout` ran at the moment, and was deleted. If its last version is encrypted, that
+    /// version may say that the Job has finished.
     fn is_end_known(&self, old: &StoredObject) -> bool {
         let history = &self.survey.history;
         let has_deletion = history.deletions.get(old.key()).is_some_and(|deletion| deletion.revision.is_some());

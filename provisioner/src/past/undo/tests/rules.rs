@@ -93,6 +93,20 @@ fn is_irreplaceable() {
 }
 
 #[test]
+fn went_with_its_node() {
+    let (node, pod) = ("minions/n1", "pods/shop/agent-x");
+    let set = object("daemonsets/shop/agent", json!({ "status": { "currentNumberScheduled": 1 } }));
+    let placed = with(owned(pod, set.0), json!({ "spec": { "nodeName": "n1" } }));
+    let then = [set, plain(node), placed];
+
+    Case::new(&then, &then[..1]).naming(&["node/n1"]).has_row(pod, Restore, "");
+    Case::new(&then, &then[..1]).has_row(pod, Skip, "its controller makes what is needed");
+
+    let with_node = Case::new(&then, &then[..2]).naming(&["node/n1", "pods"]);
+    with_node.has_row(pod, Skip, "its controller makes what is needed");
+}
+
+#[test]
 fn with_last_progress() {
     let case = Case::new(&[running_job()], &[]).changed_to(completed_job());
     assert_eq!(case.written(JOB)["status"]["conditions"][0]["type"], "Complete");
@@ -111,6 +125,21 @@ fn unless_named() {
 
     let hook = object(JOB, json!({ "metadata": { "annotations": { "helm.sh/hook": "pre-delete" } } }));
     Case::new(&[hook], &[]).has_row(JOB, Skip, "it is a hook of Helm");
+}
+
+#[test]
+fn has_owner_finished() {
+    let pod = "pods/shop/payout-a";
+    let deleted = || Case::exactly(&[plain(NAMESPACE), running_job(), owned(pod, JOB)], &[]);
+    deleted().changed_to(completed_job()).has_row(pod, Skip, "its Job has finished");
+    deleted().has_row(pod, Restore, "");
+}
+
+#[test]
+fn is_end_known() {
+    let deleted = || Case::new(&[running_job()], &[]);
+    deleted().changed_to(encrypted(JOB, "complete")).has_row(JOB, Blocked, "whether it has finished");
+    deleted().has_row(JOB, Restore, "its pods start again");
 }
 
 #[test]
