@@ -4,20 +4,28 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_storage::{Piece, Revision};
 
 use super::folder::{Folder, Salt, TOGETHER, offload, open};
 use super::head::FolderHead;
 use super::messages::{Listed, Segment};
+use super::names::ChainLink;
 use super::reach::{Plan, RowPlace};
-use super::replay::{Sealed, segments};
+use super::replay::{Sealed, SealedSegments, segments};
 use crate::error::ArchiveError;
 use crate::wanted::{ChangesEnd, NamedChanges, TimedChanges, TimedPart, TimedParts, Until};
 
 /// Objects that are read ahead for all tenants, and the bytes of one that is read as a whole.
 const OBJECTS_AHEAD: usize = 4;
 const WHOLE_BYTES: u64 = 8 << 20;
+
+/// Each tenant's name and salt, by its id.
+type SaltedTenants = HashMap<u32, (String, Salt)>;
+
+/// Segments of several tenants, each with its tenant's id and name.
+type NamedSegments = BoxStream<'static, Result<(u32, String, Sealed), ArchiveError>>;
 
 /// Gives the changes of one tenant the seconds of their marks.
 struct Dater {
@@ -101,6 +109,84 @@ impl Dater {
     }
 }
 
+/// What is left of one tenant's changes.
+struct UnreadParts {
+    folder: Folder,
+    tenant: u32,
+    all: SealedSegments,
+    dater: Dater,
+    reached_seconds: i64,
+    goes_on_in: Option<(String, u32)>,
+}
+
+/// Returns the next part, and what is left after it. Nothing is left after the end.
+async fn next_part(rest: Option<UnreadParts>) -> Result<Option<(TimedPart, Option<UnreadParts>)>, ArchiveError> {
+    let Some(mut rest) = rest else { return Ok(None) };
+    let Some(sealed) = rest.all.try_next().await? else {
+        let end = rest.dater.end(rest.reached_seconds, rest.goes_on_in);
+        return Ok(Some((TimedPart::End(end), None)));
+    };
+
+    let (timed, dater) = rest.dater.read(&rest.folder, rest.tenant, sealed).await?;
+    rest.dater = dater;
+    Ok(Some((TimedPart::Changes(timed), Some(rest))))
+}
+
+/// What is left of the changes of several tenants.
+struct UnreadActivity {
+    folder: Folder,
+    all: NamedSegments,
+    daters: HashMap<u32, Dater>,
+}
+
+impl UnreadActivity {
+    async fn next(mut self) -> Result<Option<((String, TimedChanges), Self)>, ArchiveError> {
+        let Some((id, name, sealed)) = self.all.try_next().await? else { return Ok(None) };
+
+        let dater = self.daters.remove(&id).unwrap_or_else(|| Dater::new(0, 0, Until::Newest));
+        let (timed, dater) = dater.read(&self.folder, id, sealed).await?;
+        self.daters.insert(id, dater);
+        Ok(Some(((name, timed), self)))
+    }
+}
+
+/// Reads the salts of these tenants, and leaves out a tenant that has none.
+async fn with_salts(folder: &Folder, tenants: Vec<(u32, String)>) -> Result<SaltedTenants, ArchiveError> {
+    let ids: Vec<u32> = tenants.iter().map(|(id, _)| *id).collect();
+    let salts: Vec<Option<Salt>> = stream::iter(ids).map(|id| folder.salt(id)).buffered(TOGETHER).try_collect().await?;
+
+    let mut salted = SaltedTenants::new();
+    for ((id, name), salt) in tenants.into_iter().zip(salts) {
+        if let Some(salt) = salt {
+            salted.insert(id, (name, salt));
+        }
+    }
+    Ok(salted)
+}
+
+/// Returns the segments that one object has of these tenants, for their changes after `seconds`.
+async fn segments_of_object(
+    folder: Folder,
+    link: ChainLink,
+    whole_bytes: u64,
+    tenants: Arc<SaltedTenants>,
+    seconds: i64,
+) -> Result<NamedSegments, ArchiveError> {
+    let opened = folder.open(link, whole_bytes).await?;
+
+    let mut of_rows = Vec::new();
+    for (row, range) in opened.rows() {
+        let id = row.tenant;
+        let Some((name, salt)) = tenants.get(&id).cloned() else { continue };
+
+        let read = opened.slice(&range);
+        let place = RowPlace { link, range, checksum: row.checksum, read, until_seconds: seconds };
+        let sections = segments(&folder, (id, salt), (Vec::new(), 0), vec![place]);
+        of_rows.push(sections.map_ok(move |sealed| (id, name.clone(), sealed)));
+    }
+    Ok(stream::iter(of_rows).flatten().boxed())
+}
+
 impl FolderHead {
     /// Returns the changes after the state that a plan restores. A second at their end is found as
     /// a restore finds it, because clocks jump and some seconds were not recorded.
@@ -158,21 +244,10 @@ impl FolderHead {
         let places = wanted.map(|(_, (_, place))| place).collect();
         let all = segments(&folder, (copy.tenant, salt), (parts, copy.number), places);
 
-        let next = move |(mut all, dater): (stream::BoxStream<'static, _>, Option<Dater>)| {
-            let folder = folder.clone();
-            async move {
-                let Some(dater) = dater else { return Ok(None) };
-                let Some(sealed) = all.try_next().await? else {
-                    let goes_on_in = if is_last { Some((folder.name, copy.tenant)) } else { None };
-                    let end = dater.end(reached_seconds, goes_on_in);
-                    return Ok(Some((TimedPart::End(end), (all, None))));
-                };
-
-                let (timed, dater) = dater.read(&folder, copy.tenant, sealed).await?;
-                Ok(Some((TimedPart::Changes(timed), (all, Some(dater)))))
-            }
-        };
-        Ok(stream::try_unfold((all, Some(Dater::new(from_revision, revision, until))), next).boxed())
+        let goes_on_in = if is_last { Some((folder.name.clone(), copy.tenant)) } else { None };
+        let dater = Dater::new(from_revision, revision, until);
+        let rest = UnreadParts { folder, tenant: copy.tenant, all, dater, reached_seconds, goes_on_in };
+        Ok(stream::try_unfold(Some(rest), next_part).boxed())
     }
 
     /// Returns the changes since a second, of all tenants or of those with this name.
@@ -181,44 +256,16 @@ impl FolderHead {
             |of: &&Listed| name.is_none_or(|name| of.name == name) && (!of.is_gone() || of.gone_seconds > seconds);
         let wanted: Vec<(u32, String)> =
             self.tenants.values().filter(is_wanted).map(|of| (of.id, of.name.clone())).collect();
-
-        let salted =
-            async |(id, name)| Ok::<_, ArchiveError>(self.folder.salt(id).await?.map(|salt| (id, (name, salt))));
-        let salts: Vec<_> = stream::iter(wanted).map(salted).buffered(TOGETHER).try_collect().await?;
-        let tenants: Arc<HashMap<u32, (String, Salt)>> = Arc::new(salts.into_iter().flatten().collect());
+        let tenants = Arc::new(with_salts(&self.folder, wanted).await?);
 
         let links: Vec<_> = self.chain.links().filter(|link| link.until > seconds).collect();
         let folder = self.folder.clone();
         let whole_bytes = if name.is_some() { 0 } else { WHOLE_BYTES };
-        let of_link = move |link| {
-            let folder = folder.clone();
-            let tenants = Arc::clone(&tenants);
-            async move {
-                let opened = folder.open(link, whole_bytes).await?;
-                let rows = opened.rows().filter_map(|(row, range)| {
-                    let id = row.tenant;
-                    let (name, salt) = tenants.get(&id)?.clone();
-                    let read = opened.slice(&range);
-                    let place = RowPlace { link, range, checksum: row.checksum, read, until_seconds: seconds };
-                    let sections = segments(&folder, (id, salt), (Vec::new(), 0), vec![place]);
-                    Some(sections.map_ok(move |sealed| (id, name.clone(), sealed)))
-                });
-                Ok::<_, ArchiveError>(stream::iter(rows.collect::<Vec<_>>()).flatten())
-            }
-        };
-        let all = stream::iter(links).map(of_link).buffered(OBJECTS_AHEAD).try_flatten();
+        let objects = stream::iter(links)
+            .map(move |link| segments_of_object(folder.clone(), link, whole_bytes, Arc::clone(&tenants), seconds));
+        let all = objects.buffered(OBJECTS_AHEAD).try_flatten().boxed();
 
-        let folder = self.folder.clone();
-        let next = move |(mut all, mut daters): (stream::BoxStream<'static, _>, HashMap<u32, Dater>)| {
-            let folder = folder.clone();
-            async move {
-                let Some((id, name, sealed)) = all.try_next().await? else { return Ok(None) };
-                let dater = daters.remove(&id).unwrap_or_else(|| Dater::new(0, 0, Until::Newest));
-                let (timed, dater) = dater.read(&folder, id, sealed).await?;
-                daters.insert(id, dater);
-                Ok(Some(((name, timed), (all, daters))))
-            }
-        };
-        Ok(stream::try_unfold((all.boxed(), HashMap::new()), next).boxed())
+        let rest = UnreadActivity { folder: self.folder.clone(), all, daters: HashMap::new() };
+        Ok(stream::try_unfold(rest, UnreadActivity::next).boxed())
     }
 }

@@ -100,8 +100,21 @@ pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, k
     let compacted = if keeps_history { compact_revision } else { i64::MAX };
     let joiner = Joiner { wanted_revision: revision, compacted, sent: after, ..Joiner::default() };
 
-    let folder = folder.clone();
-    let next = move |(mut all, mut joiner, folder): (SealedSegments, Box<Joiner>, Folder)| async move {
+    let rest = UnreadPieces { folder: folder.clone(), tenant, all, joiner: Box::new(joiner) };
+    stream::try_unfold(rest, UnreadPieces::next).boxed()
+}
+
+/// What is left of a replay.
+struct UnreadPieces {
+    folder: Folder,
+    tenant: u32,
+    all: SealedSegments,
+    joiner: Box<Joiner>,
+}
+
+impl UnreadPieces {
+    async fn next(self) -> Result<Option<(PastPart, Self)>, ArchiveError> {
+        let UnreadPieces { folder, tenant, mut all, mut joiner } = self;
         while joiner.ready.is_empty() && !joiner.has_ended {
             let Some(sealed) = all.try_next().await? else {
                 joiner.end().ok_or_else(|| ArchiveError::Damaged(format!("copies/{tenant:08x}")))?;
@@ -114,13 +127,16 @@ pub(crate) fn replay(folder: &Folder, salt: Salt, plan: Plan, after: Revision, k
             (taken, joiner) = offload(sealed.content.len(), move || (joiner.take(&sealed), joiner)).await;
             taken.ok_or_else(|| folder.damaged(place, damaged_tenant))?;
 
-            if let Some(revision) = revision.filter(|revision| *revision < joiner.copy_compact_revision) {
+            if let Some(revision) = joiner.wanted_revision
+                && revision < joiner.copy_compact_revision
+            {
                 return Err(ArchiveError::NoRevision(revision));
             }
         }
-        Ok(joiner.ready.pop_front().map(|part| (part, (all, joiner, folder))))
-    };
-    stream::try_unfold((all, Box::new(joiner), folder), next).boxed()
+
+        let Some(part) = joiner.ready.pop_front() else { return Ok(None) };
+        Ok(Some((part, UnreadPieces { folder, tenant, all, joiner })))
+    }
 }
 
 #[derive(Default)]
