@@ -142,45 +142,77 @@ fn uid_of(reference: &Value) -> String {
     reference["uid"].as_str().unwrap_or_default().to_string()
 }
 
+/// The UIDs of the objects that a written one may name as its owners.
+struct Owners<'a> {
+    survey: &'a UndoSurvey,
+    /// Those that exist, and are not being deleted.
+    standing: HashSet<&'a str>,
+    /// Those that this undo writes.
+    coming: HashSet<&'a str>,
+    /// Those of the moment.
+    known: HashSet<&'a str>,
+}
+
+impl<'a> Owners<'a> {
+    fn new(survey: &'a UndoSurvey, written: &[&'a StoredObject]) -> Self {
+        let standing = survey.now.values().filter(|new| new.is_readable() && !new.is_terminating());
+        Owners {
+            survey,
+            standing: standing.map(|new| &new.facts().uid[..]).collect(),
+            coming: written.iter().map(|object| &object.facts().uid[..]).collect(),
+            known: survey.then.values().map(|old| &old.facts().uid[..]).collect(),
+        }
+    }
+
+    /// Returns whether a dependent is written without this owner. That holds for an owner that is
+    /// still to come. A dependent that is being deleted also loses an owner that does not come
+    /// back, unless the dependent is of the moment and that owner is not.
+    fn is_missing(&self, uid: &str, dependent: &StoredObject) -> bool {
+        if self.standing.contains(uid) {
+            return false;
+        }
+        if self.coming.contains(uid) {
+            return true;
+        }
+
+        let is_marked = self.survey.now.get(dependent.key()).is_some_and(StoredObject::is_terminating);
+        let is_newer = !self.survey.then.contains_key(dependent.key());
+        is_marked && (self.known.contains(uid) || is_newer)
+    }
+}
+
 impl UndoOrder {
     /// Where controllers can create objects, one that sees an owner without its dependents makes
     /// new ones. And the garbage collector deletes a dependent without its owner. So a dependent
     /// comes first, and does not name that owner yet.
     fn detach(&mut self, survey: &UndoSurvey, written: &[&StoredObject]) -> Vec<Put> {
-        let standing = survey.now.values().filter(|new| new.is_readable() && !new.is_terminating());
-        let standing: HashSet<&str> = standing.map(|new| &new.facts().uid[..]).collect();
-        let coming: HashSet<&str> = written.iter().map(|object| &object.facts().uid[..]).collect();
-        let known: HashSet<&str> = survey.then.values().map(|old| &old.facts().uid[..]).collect();
+        let owners = Owners::new(survey, written);
+        written.iter().map(|object| self.detach_one(object, &owners)).collect()
+    }
 
-        let mut put = |object: &&StoredObject| {
-            let name = &object.name;
-            let is_live =
-                name.namespace.is_empty() || survey.now.contains_key(&name.key_beside("namespaces", &name.namespace));
-            let is_marked = survey.now.get(object.key()).is_some_and(StoredObject::is_terminating);
-            let is_lost = |uid: &str| is_marked && (known.contains(uid) || !survey.then.contains_key(object.key()));
-            let is_missing = |uid: &str| !standing.contains(uid) && (coming.contains(uid) || is_lost(uid));
+    fn detach_one(&mut self, object: &StoredObject, owners: &Owners<'_>) -> Put {
+        let name = &object.name;
+        let is_live = name.namespace.is_empty()
+            || owners.survey.now.contains_key(&name.key_beside("namespaces", &name.namespace));
+        let least_depth = if is_live && object.is_readable() && !name.is("namespaces") { 0 } else { least_depth(name) };
 
-            let least_depth =
-                if is_live && object.is_readable() && !name.is("namespaces") { 0 } else { least_depth(name) };
-            let whole = || Put { object: (*object).clone(), later_owners: Vec::new(), least_depth };
-            if !is_live || !object.facts().owners.iter().any(|owner| is_missing(&owner.uid)) {
-                return whole();
-            }
+        let whole = || Put { object: object.clone(), later_owners: Vec::new(), least_depth };
+        if !is_live || !object.facts().owners.iter().any(|owner| owners.is_missing(&owner.uid, object)) {
+            return whole();
+        }
 
-            let mut json = object.json();
-            let (mut later, kept): (Vec<_>, _) =
-                owner_references(&json).into_iter().partition(|reference| is_missing(&uid_of(reference)));
-            set_owner_references(&mut json, kept);
-            let Some(detached) = object.with_json(&json) else { return whole() };
+        let mut json = object.json();
+        let (mut later, kept): (Vec<_>, _) =
+            owner_references(&json).into_iter().partition(|reference| owners.is_missing(&uid_of(reference), object));
+        set_owner_references(&mut json, kept);
+        let Some(detached) = object.with_json(&json) else { return whole() };
 
-            later.retain(|reference| coming.contains(&uid_of(reference)[..]));
-            let later_owners = later.iter().map(uid_of).collect();
-            if !later.is_empty() {
-                self.links.insert(object.key().to_vec(), later);
-            }
-            Put { object: detached, later_owners, least_depth }
-        };
-        written.iter().map(&mut put).collect()
+        later.retain(|reference| owners.coming.contains(&uid_of(reference)[..]));
+        let later_owners = later.iter().map(uid_of).collect();
+        if !later.is_empty() {
+            self.links.insert(object.key().to_vec(), later);
+        }
+        Put { object: detached, later_owners, least_depth }
     }
 }
 
