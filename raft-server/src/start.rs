@@ -161,7 +161,7 @@ pub(crate) fn assemble<S: StateMachine>(
     let last_index = log.last_index();
     let last_term = log.term_at(last_index)?;
     if let Some(tenants) = state_machine.tenants() {
-        tenants.death_record().begin_life(applied, last_index);
+        tenants.death_record().begin_incarnation(applied, last_index);
     }
     // After the loss of a majority, the survivor with the highest of these has to go on.
     tracing::info!(last_term, last_index, applied_index = applied, voters = ?conf.state.voters, "what the log holds");

@@ -125,7 +125,7 @@ pub(crate) struct StatusCells {
     pub(crate) is_learner: AtomicBool,
     /// True while a read needs no round, because what is applied is what was acknowledged. The
     /// member is then alone in its group and leads it. It has applied everything that an earlier
-    /// life of its own, or a member that is gone, may have acknowledged.
+    /// incarnation of its own, or a member that is gone, may have acknowledged.
     pub(crate) reads_freely: AtomicBool,
     pub(crate) verdict: Mutex<Verdict>,
     /// The last fatal command before which the apply thread has waited.

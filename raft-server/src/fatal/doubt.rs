@@ -19,7 +19,7 @@ pub(crate) struct Doubt {
     pub(crate) last_index: u64,
 }
 
-/// How far the members may have come in the log, in all their lives.
+/// How far the members may have come in the log, in all their incarnations.
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
     /// The members that have said so, and cannot come further without an order.

@@ -71,9 +71,9 @@ pub struct Working {
 pub struct DeathRecord {
     file: File,
     pub(super) findings: Mutex<Findings>,
-    /// What this life has learned from the death of the last one. `None`: none is recorded.
+    /// What this incarnation has learned from the death of the last one. `None`: none is recorded.
     learned: Option<Learned>,
-    /// The last entry that an earlier life may have applied.
+    /// The last entry that an earlier incarnation may have applied.
     reached_before: AtomicU64,
     /// The batch that is being applied. `first` is 0 between batches.
     first: AtomicU64,
@@ -225,18 +225,20 @@ impl DeathRecord {
         is_recent && matches!(read_death(&file), Ok(Some(_)))
     }
 
-    /// Works out how far the earlier lives may have come, from the state and the log at the start.
+    /// Works out how far the earlier incarnations may have come, from the state and the log at the
+    /// start.
     ///
     /// The log ends with entry 20. After `kill -9` the member may have applied all of it. It has
     /// not if it has died in entry 10, or if it has waited before that entry ever since.
-    pub(crate) fn begin_life(&self, applied_index: u64, last_index: u64) {
+    pub(crate) fn begin_incarnation(&self, applied_index: u64, last_index: u64) {
         let findings = self.findings.lock();
         let still_waits = findings.fatal.iter().any(|fatal| fatal.index > applied_index);
         let bound = if still_waits { findings.reached_index.unwrap_or(last_index) } else { last_index };
         self.reached_before.fetch_min(bound.min(last_index), Ordering::Relaxed);
     }
 
-    /// Returns the last entry that this member may have applied, in this life or an earlier one.
+    /// Returns the last entry that this member may have applied, in this incarnation or an earlier
+    /// one.
     pub(crate) fn reached_index(&self, applied_index: u64) -> u64 {
         self.reached_before.load(Ordering::Relaxed).max(applied_index)
     }
@@ -264,12 +266,12 @@ impl DeathRecord {
         self.write_sector(FINDINGS_OFFSET, &numbers)
     }
 
-    /// Returns whether a command has ended the last life, and this one gets further.
+    /// Returns whether a command has ended the last incarnation, and this one gets further.
     pub fn follows_death(&self) -> bool {
         self.learned == Some(Learned::Progress)
     }
 
-    /// Returns whether the last life has left no evidence, as after a stop or a first kill.
+    /// Returns whether the last incarnation has left no evidence, as after a stop or a first kill.
     pub fn follows_no_death(&self) -> bool {
         self.learned.is_none()
     }
@@ -345,8 +347,8 @@ impl DeathRecord {
     /// Records that the calling thread's batch ends its member. Does nothing on a thread that
     /// applies no batch. A handler of a signal may call it, because it neither locks nor allocates.
     ///
-    /// Returns true if the last life has ended so too, and each start gets further. Whoever delays
-    /// such starts only prolongs the outage.
+    /// Returns true if the last incarnation has ended so too, and each start gets further. Whoever
+    /// delays such starts only prolongs the outage.
     pub fn blame_this_thread() -> bool {
         // SAFETY: the pointer is set only while a `Batch` of this thread borrows the record.
         let Some(record) = (unsafe { APPLYING.get().as_ref() }) else { return false };
@@ -454,7 +456,7 @@ mod tests {
     /// Starts a member whose state has entry 2, and whose log ends with `last_index`.
     fn start(file: &NamedTempFile, circumstances: u64, last_index: u64) -> DeathRecord {
         let record = DeathRecord::open(file.path(), circumstances).unwrap();
-        record.begin_life(2, last_index);
+        record.begin_incarnation(2, last_index);
         record
     }
 
@@ -553,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn begin_life() {
+    fn begin_incarnation() {
         let file = NamedTempFile::new().unwrap();
         assert_eq!(start(&file, 1, 20).reached_index(2), 20, "after a kill");
 
@@ -567,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn a_death_in_a_replay_does_not_hide_how_far_the_life_before_has_come() {
+    fn a_death_in_a_replay_does_not_hide_how_far_the_incarnation_before_has_come() {
         let file = NamedTempFile::new().unwrap();
         fail(&start(&file, 1, 20), 3..21, ACME, abort);
         fail(&start(&file, 1, 25), 10..11, ACME, abort);

@@ -30,8 +30,8 @@ pub(super) fn is_question(message: &Message) -> bool {
     message.index == QUESTION_MARK && !message.context.is_empty()
 }
 
-/// Returns the name of a round: the member, a random number of its life, the number of the round
-/// in that life, and the term in which it began.
+/// Returns the name of a round: the member, a random number of its incarnation, the number of the
+/// round in that incarnation, and the term in which it began.
 pub(super) fn round_name(member_id: u64, nonce: u64, number: u64, term: u64) -> Vec<u8> {
     [member_id, nonce, number, term].map(u64::to_be_bytes).concat()
 }
@@ -43,11 +43,11 @@ pub(super) fn term_of(name: &[u8]) -> Option<u64> {
 }
 
 /// Returns whether a member's request replaces an earlier one of its: it does if it is of another
-/// life of that member, or if its name was drawn later.
+/// incarnation of that member, or if its name was drawn later.
 pub(super) fn replaces(name: &[u8], earlier: &[u8]) -> bool {
-    let of_one_life = 2 * size_of::<u64>();
-    let same_life = earlier.get(..of_one_life).is_some_and(|life| name.starts_with(life));
-    !same_life || earlier < name
+    let of_one_incarnation = 2 * size_of::<u64>();
+    let same_incarnation = earlier.get(..of_one_incarnation).is_some_and(|incarnation| name.starts_with(incarnation));
+    !same_incarnation || earlier < name
 }
 
 #[cfg(test)]

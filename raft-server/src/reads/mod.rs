@@ -82,8 +82,9 @@
 //! - While readers wait and a round may begin, a task was started, or raft's thread will poll. The
 //!   state machine in [`rounds`] sees to that, with as few wake-ups as possible.
 //! - An answer confirms only the round that it names, and those before it. The name contains the
-//!   member, and a random number of its life: the answer to a round of an earlier life may carry an
-//!   index that is too old. It also contains the term in which the round began.
+//!   member, and a random number of its incarnation: the answer to a round of an earlier
+//!   incarnation may carry an index that is too old. It also contains the term in which the round
+//!   began.
 //! - The question to a follower and its answer are heartbeats with a mark, so that earlier releases
 //!   answer them too. Raft's own heartbeats go on beside them. A follower's clock hears only those;
 //!   the leader's check of its quorum also hears the few answers that raft's thread handles.

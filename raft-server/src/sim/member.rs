@@ -223,7 +223,7 @@ impl Life {
         let store = storage.store();
         planted.store.get_or_init(|| store.clone());
         if bug == Bug::ForgottenLife {
-            planted.death_record().begin_life(0, storage.applied_index());
+            planted.death_record().begin_incarnation(0, storage.applied_index());
         }
         let revisions = Revisions::default();
         let mut directory = Directory::default();
