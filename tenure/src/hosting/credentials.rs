@@ -67,7 +67,7 @@ impl Credentials {
         &self.0.serial
     }
 
-    /// Returns when the certificate ends.
+    /// Returns when the certificate expires.
     pub fn expires(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(self.0.not_after_ms.unsigned_abs() / 1_000)
     }
