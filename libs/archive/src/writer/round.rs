@@ -357,9 +357,9 @@ impl<V> Round<V> {
 
     /// Returns whether the backup has a tenant as it is at the end of the round.
     ///
-    /// The backup has acme up to revision 10, and a new leader finds acme there too. Acme needs no
-    /// section. It needs one if the cell cannot prove that the backup is its own past, because that
-    /// revision may have other contents there.
+    /// The backup has acme up to revision 10. A new leader finds acme there too, with the same
+    /// settings and no leases, and writes no section. Acme needs one if the cell cannot prove that
+    /// the backup is its own past, because that revision may have other contents there.
     fn is_unchanged(&self, known: &Listed) -> bool {
         let steps = &self.steps[&TenantId(known.id)];
         let sample = &steps[steps.len() - 1].sample;
