@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use tenure_etcd_client::{Etcd, EtcdAddress};
+use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError};
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{KeyRange, LeaseId, Limit, RangeRequest, TenantPhase};
+use tenure_tests::wait::until;
 
 use super::cell::{SimCell, now_seconds};
 
@@ -175,7 +176,7 @@ impl Slot {
     /// Connects with so many of the newest certificates that were signed for the name.
     pub(super) async fn check_access(&self, newest: usize) -> Result<()> {
         for certificate in self.certificates.iter().rev().take(newest) {
-            let (connected, serial) = (Etcd::connect(&certificate.address).await.map(drop), &certificate.serial);
+            let (connected, serial) = (try_access(&certificate.address).await, &certificate.serial);
             let whose = if certificate.is_revoked { "revoked" } else { "suspended or other tenant's" };
             match self.admits(certificate) {
                 true => ensure!(connected.is_ok(), "{self} refuses the valid certificate {serial}: {connected:?}"),
@@ -188,7 +189,7 @@ impl Slot {
     /// Does so with the revoked ones alone, which holds in the middle of a procedure too.
     pub(super) async fn check_revocations(&self) -> Result<()> {
         for Certificate { serial, address, .. } in self.certificates.iter().filter(|of| of.is_revoked) {
-            ensure!(Etcd::connect(address).await.is_err(), "the revoked certificate {serial} gets in at {self} early");
+            ensure!(try_access(address).await.is_err(), "the revoked certificate {serial} gets in at {self} early");
         }
         Ok(())
     }
@@ -198,4 +199,15 @@ impl std::fmt::Display for Slot {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{} in cell {}", self.name, self.cell)
     }
+}
+
+/// Connects until the cell lets the client in or refuses it. A timeout is neither, because it says
+/// only that the machine is busy.
+pub(super) async fn try_access(address: &EtcdAddress) -> Result<(), EtcdError> {
+    let answer = async || match Etcd::connect(address).await {
+        Err(EtcdError::Timeout { .. }) => None,
+        Err(EtcdError::Transport { error, .. }) if error == "deadline has elapsed" => None,
+        connected => Some(connected.map(drop)),
+    };
+    until("an answer", answer).await
 }

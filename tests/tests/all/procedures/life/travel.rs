@@ -14,7 +14,6 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tenure_admin_api::v1 as api;
-use tenure_etcd_client::{Etcd, EtcdError};
 use tenure_provisioner::cells::Reached;
 use tenure_provisioner::fleet::{CellClient, RetryPolicy};
 use tenure_provisioner::transfer::drain::drain;
@@ -23,12 +22,11 @@ use tenure_provisioner::transfer::moves::{self, cancel, complete, move_tenant};
 use tenure_provisioner::transfer::preflight::MoveOptions;
 use tenure_provisioner::transfer::restore::undelete::undelete;
 use tenure_provisioner::transfer::{Progress, Silent};
-use tenure_tests::wait::until;
 use tokio::runtime::Builder;
 
 use super::bug::Bug;
 use super::cell::SimCell;
-use super::model::{Certificate, Held, Slot};
+use super::model::{Certificate, Held, Slot, try_access};
 use super::region::Disaster;
 use super::transfers::Manner;
 use crate::procedures::fleet::run_until;
@@ -301,13 +299,7 @@ impl Traveller {
             (address.endpoints, address.tls.cacert) = (vec![cells[at].url()], Some(cells[at].path("ca.crt")));
             let is_valid =
                 held.is_some_and(|of| of.uid == certificate.uid && !of.is_suspended) && !certificate.is_revoked;
-            // A timeout says only that the machine is busy.
-            let answer = async || match Etcd::connect(&address).await {
-                Err(EtcdError::Timeout { .. }) => None,
-                Err(EtcdError::Transport { error, .. }) if error == "deadline has elapsed" => None,
-                connected => Some(connected.map(drop)),
-            };
-            let (connected, serial) = (until("an answer", answer).await, &certificate.serial);
+            let (connected, serial) = (try_access(&address).await, &certificate.serial);
             ensure!(
                 connected.is_ok() == is_valid,
                 "cell {at} gives {connected:?} to {serial} of {:?}",
