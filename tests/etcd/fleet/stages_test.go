@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"syscall"
@@ -40,12 +41,23 @@ func TestStages(t *testing.T) {
 	}
 
 	m := startModel(t, planes)
+	threads := threadTimes(m.members[0])
+	for _, name := range []string{"raft", "raft-log", "raft-apply"} {
+		if threads[name] == 0 {
+			t.Fatalf("no thread of a member is named %s, only: %v", name, slices.Sorted(maps.Keys(threads)))
+		}
+	}
+
 	cores := m.measureThreads(time.Duration(seconds) * time.Second)
 	cores["backup"] = m.measureBackup()
 	m.load.signal(syscall.SIGCONT)
 
 	table := "| stage | µs a second for each control plane | control planes that fill a core |\n|---|---:|---:|\n"
 	add := func(stage string, cores float64) {
+		// A figure is a difference. In the one second of a short test, noise can outweigh the load.
+		if measures && cores <= 0 {
+			t.Errorf("%s took no more CPU under load than in an idle cell: measure on a quieter machine", stage)
+		}
 		each := cores / float64(planes)
 		table += fmt.Sprintf("| %s | %.0f | %.0f |\n", stage, each*1e6, 1/each)
 	}
@@ -55,11 +67,6 @@ func TestStages(t *testing.T) {
 	add("reclaiming", cores["reclaim"])
 	add("`apply` with reclaiming", cores["raft-apply"]+cores["reclaim"])
 	add("the backup", cores["backup"])
-	for _, stage := range []string{"raft-log", "raft-apply", "reclaim"} {
-		if cores[stage] <= 0 {
-			t.Errorf("the figure of %s is missing: has its thread another name?", stage)
-		}
-	}
 	publish(t, isWhole, "docs/start/sizing.md", "stages", table)
 }
 
