@@ -39,6 +39,7 @@ for tenured; do
     wait $member 2>/dev/null || true
     [[ $result == *'"errors":0'* ]] || { echo "instructions.sh: $result" >&2; exit 1; }
     operations=$(sed -E 's/.*"operations":([0-9]+).*/\1/' <<<"$result")
+    ((operations > 0)) || { echo "instructions.sh: no $workload was completed: measure on a quieter machine" >&2; exit 1; }
     row+=" | $(($(sed -n 's/^totals: //p' "$dir/out.1") / operations))"
     mv "$dir/out.1" "$out/callgrind.$number.$workload"
   done
