@@ -66,7 +66,9 @@ func TestImport(t *testing.T) {
 	compacted := load.awaitMore()
 	_, err := client.Compact(harness.Context(t), compacted)
 	harness.Must(t, err)
-	third := c.follow(append(args, "--cut-over", "--silence", "3")...)
+	// A stalled load looks like silence, so no cut-over may finish before the load has ended.
+	ended := make(chan struct{})
+	third := c.through(at("HashRestore", func() error { <-ended; return nil })).follow(append(args, "--cut-over", "--silence", "3")...)
 	third.await("has caught up")
 	if !strings.Contains(third.said(), "begins again") {
 		t.Errorf("the history was compacted, and the third command did not begin again:\n%s", third.said())
@@ -82,6 +84,7 @@ func TestImport(t *testing.T) {
 	harness.Must(t, err)
 	load.awaitMore()
 	load.stop()
+	close(ended)
 	third.succeed()
 
 	same(t, "the tenant", seen(t, acme.client(t), compacted+1), seen(t, client, compacted+1))

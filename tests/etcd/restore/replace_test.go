@@ -62,10 +62,12 @@ func TestReplace(t *testing.T) {
 		t.Errorf("without --replace: %s", said)
 	}
 	replace := []string{"tenant", "restore", "acme", "--replace", "--from", snapshot}
-	first := c.start(replace...)
-	first.awaitMore("acme", 1)
+	killed := make(chan struct{})
+	first := c.through(at("FinishRestore", func() error { <-killed; return refusal() })).start(replace...)
+	harness.Await(t, "a part of the file", func() bool { return c.arriving()["acme"] > 0 })
 	isOld("during a restore")
 	first.kill()
+	close(killed)
 	harness.Equal(t, "restores after it was killed", len(c.arriving()), 1)
 	isOld("after a killed restore")
 	c.run("tenant", "restore", "acme", "--cancel")
