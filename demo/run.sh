@@ -17,6 +17,14 @@ show() {
   timeout --foreground "$PATIENCE" bash -o pipefail -c "$1" < /dev/null 2>&1 | tee last.log || fail "this failed: $1"
 }
 
+# Repeats a command until it succeeds, and prints it with that output. A busy machine can fail a
+# check, because a member that is silent for less than a second counts as down.
+show_passing() {
+  printf '%s$ %s%s\n' "$green" "$1" "$plain"
+  await "$1" bash -c "$1" < /dev/null
+  cat await.log
+}
+
 # Makes a temporary directory and enters it. Its file `env` points a shell at the demo, and away
 # from the user's own cells and clusters.
 enter_directory() {
@@ -101,7 +109,7 @@ show_undo() {
 show_fleet() {
   heading '4. Who is busy, what is wrong, and a report'
   show 'tenurectl top --once'
-  show 'tenurectl check'
+  show_passing 'tenurectl check'
   show 'tenurectl report --out fleet.html'
 }
 

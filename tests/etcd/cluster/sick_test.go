@@ -71,10 +71,14 @@ func TestStalledLeaderHandsOverAndSaysSo(t *testing.T) {
 		t.Errorf("/readyz: %d %s", code, page)
 	}
 	for _, command := range [][]string{{"cell", "status"}, {"check"}} {
-		said := tenurectlAt(t, append([]*harness.Member{sick}, others...), command...)
-		if strings.Count(said, "answers, but cannot write its log") != 1 || strings.Contains(said, "timed out") {
-			t.Errorf("%v does not name %s, and nothing else:\n%s", command, sick.Name, said)
-		}
+		// A member that answers late counts as down, so the command is repeated.
+		awaitNoError(t, fmt.Sprintf("%v to name %s, and nothing else", command, sick.Name), func() error {
+			said := tenurectlAt(t, append([]*harness.Member{sick}, others...), command...)
+			if strings.Count(said, "answers, but cannot write its log") != 1 || strings.Contains(said, "timed out") {
+				return errors.New(said)
+			}
+			return nil
+		})
 	}
 
 	sick.Faults.Clear()

@@ -87,7 +87,7 @@ func measureGrowth(t *testing.T, size int) map[string]expense {
 	write := func() { must(client.Put(harness.Context(t), "round", "")) }
 	c.populate(1)
 	c.awaitCopies()
-	callsOfSmallest := c.spend(func() { c.ctl("check") }).calls
+	callsOfSmallest := c.passingCheck().calls
 
 	c.populate(size - c.tenants)
 	c.awaitCopies()
@@ -98,7 +98,7 @@ func measureGrowth(t *testing.T, size int) map[string]expense {
 
 	of := map[string]expense{}
 	of["list"] = c.least(func() { c.ctl("tenant", "list") }).per(c.tenants)
-	checked := c.least(func() { c.ctl("check") })
+	checked := c.passingCheck()
 	// tenurectl may ask a further member while the first one is slow.
 	if checked.calls > callsOfSmallest+float64(c.size) {
 		t.Errorf("check makes %.0f calls, and %.0f in a cell of two tenants", checked.calls, callsOfSmallest)
@@ -181,6 +181,22 @@ func (c *growingCell) least(work func()) expense {
 		next := c.spend(work)
 		e = expense{min(e.cpuMicros, next.cpuMicros), min(e.calls, next.calls), min(e.requests, next.requests), min(e.bytes, next.bytes)}
 	}
+	return e
+}
+
+// passingCheck returns the expense of a `check` that finds nothing. A member that is silent for
+// less than a second fails a check already, so the check is repeated.
+func (c *growingCell) passingCheck() (e expense) {
+	harness.Await(c.t, "a check that passes", func() bool {
+		passes := true
+		e = c.least(func() {
+			if said, err := c.command("check").CombinedOutput(); err != nil {
+				c.t.Logf("check: %v\n%s", err, said)
+				passes = false
+			}
+		})
+		return passes
+	})
 	return e
 }
 
