@@ -202,16 +202,24 @@ func (w *watched) withoutOne() {
 		put(w.t, client, fmt.Sprint("missed", i), "value")
 	}
 	gone.Start()
-	leader = leaderAmong(w.t, w.Members)
+	// The member that has sent the snapshot may not lead any more.
+	var sender *harness.Member
+	harness.Await(w.t, "a member that has sent a snapshot", func() bool {
+		for _, m := range others {
+			if w.scrape(m).sum("etcd_network_snapshot_send_success", "To", id) > 0 {
+				sender = m
+			}
+		}
+		return sender != nil
+	})
 	w.await([]claim{
 		above(gone, 0, "etcd_network_snapshot_receive_success"),
 		above(gone, 0, "etcd_network_snapshot_receive_total_duration_seconds_count"),
 		exactly(gone, 0, "etcd_network_snapshot_receive_inflights_total"),
 		exactly(gone, 0, "etcd_server_snapshot_apply_in_progress_total"),
-		above(leader, 0, "etcd_network_snapshot_send_success", "To", id),
-		above(leader, 0, "etcd_network_snapshot_send_total_duration_seconds_count", "To", id),
-		exactly(leader, 0, "etcd_network_snapshot_send_inflights_total", "To", id),
-		exactly(leader, 1, "etcd_network_active_peers", "Local", w.ids[leader], "Remote", id),
+		above(sender, 0, "etcd_network_snapshot_send_total_duration_seconds_count", "To", id),
+		exactly(sender, 0, "etcd_network_snapshot_send_inflights_total", "To", id),
+		exactly(sender, 1, "etcd_network_active_peers", "Local", w.ids[sender], "Remote", id),
 	})
 }
 

@@ -35,7 +35,7 @@ func TestQuorumLost(t *testing.T) {
 }
 
 func quorumLost(t *testing.T, kind harness.Kind, led bool) {
-	c := harness.StartCluster(t, kind, 3, nil)
+	c := harness.StartCluster(t, kind, 3, nil, calm...)
 	left := leaderAmong(t, c.Members)
 	if !led {
 		left = without(c.Members, left)[0]

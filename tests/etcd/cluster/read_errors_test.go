@@ -68,7 +68,7 @@ func TestFailedReadsOfACheckAreNoDamage(t *testing.T) {
 
 func TestALeaderThatCannotReadItsSnapshotMakesWay(t *testing.T) {
 	t.Parallel()
-	c := harness.StartOnFaults(t, 3, nil, "--snapshot-count=20", "--snapshot-catchup-entries=5")
+	c := harness.StartOnFaults(t, 3, nil, append([]string{"--snapshot-count=20", "--snapshot-catchup-entries=5"}, calm...)...)
 	away := without(c.Members, leaderAmong(t, c.Members))[0]
 	away.Kill()
 	others := without(c.Members, away)
