@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/etcd/history"
+	"tenure.dev/tests/harness"
 )
 
 // lease is kept alive until the end of the load. It has a key.
@@ -34,9 +35,16 @@ func (l *load) startLeases() {
 	for i := range keptLeases {
 		lease := &lease{key: fmt.Sprintf("/registry/leases/%d", i)}
 		lease.id = l.grant(keptTTL)
-		l.through(i, lease.put(fmt.Sprintf("%s-lease-%d", l.tenant, i), lease.key))
 		l.leases = append(l.leases, lease)
 		l.watching.Go(func() { l.keep(lease) })
+
+		attempt := 0
+		harness.Await(l.t, "the key of a kept lease", func() bool {
+			op := lease.put(fmt.Sprintf("%s-lease-%d-%d", l.tenant, i, attempt), lease.key)
+			l.through(i+attempt, op)
+			attempt++
+			return op.Outcome == history.OK
+		})
 	}
 	l.running.Go(l.forget)
 }

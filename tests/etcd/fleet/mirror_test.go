@@ -116,11 +116,17 @@ func updateSteadily(t *testing.T, tenant *clientv3.Client, rate int, length time
 		})
 	}
 
+	probe := func() int64 {
+		return must(tenant.Put(t.Context(), probeKey, time.Now().Format(time.RFC3339Nano))).Header.Revision
+	}
+	// Callers wait for the probe's deletion, so a probe must exist however late the loop below runs.
+	probe()
+
 	began := time.Now()
 	writing.Go(func() {
 		noted, notedAt := int64(0), began
 		for tick := time.Tick(50 * time.Millisecond); time.Since(began) < length; <-tick {
-			revision := must(tenant.Put(t.Context(), probeKey, time.Now().Format(time.RFC3339Nano))).Header.Revision
+			revision := probe()
 			if time.Since(notedAt) < mirrorPeriod {
 				continue
 			}
