@@ -448,6 +448,19 @@ pub mod tests {
             Task { turn: Turn::new(turns, used, None), runtime: Arc::default(), polled: 0 }
         }
 
+        /// Returns a polled task of a quiet tenant. A poll that the kernel interrupts counts as
+        /// use, so another tenant takes the place of that one.
+        fn quiet(turns: &Arc<Turns>) -> Self {
+            loop {
+                let used = Arc::default();
+                let mut task = Task::of(turns, &used);
+                task.poll();
+                if used.recent().level(Instant::now()) == 0 {
+                    return task;
+                }
+            }
+        }
+
         fn poll(&mut self) {
             let polled = &mut self.polled;
             let work = std::pin::pin!(std::future::poll_fn(|_| {
@@ -516,8 +529,7 @@ pub mod tests {
         assert_eq!(tasks.iter().map(Task::woken).collect::<Vec<_>>(), [1, 1, 1], "there is nobody else");
         tasks.iter_mut().for_each(Task::poll);
 
-        let mut quiet = Task::of(&turns, &Arc::default());
-        quiet.poll();
+        let quiet = Task::quiet(&turns);
         tasks.iter().for_each(|task| task.turn.waker.wake_by_ref());
         assert_eq!(tasks.iter().map(Task::woken).collect::<Vec<_>>(), [2, 1, 1], "one place");
         quiet.turn.waker.wake_by_ref();

@@ -412,7 +412,7 @@ mod tests {
         assert_eq!(bucket.take(5, 10, at(10_000)), Duration::from_millis(500));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn requests_wait_and_then_are_refused() {
         let (used, profile) = (Arc::new(TenantUse::default()), limited(&[(Limit::RequestsPerSecond, 2)]));
         let begun = Instant::now();
@@ -449,12 +449,11 @@ mod tests {
         assert_eq!(used.connections(), 0);
     }
 
-    #[test]
-    fn bytes_are_owed() {
+    #[tokio::test(start_paused = true)]
+    async fn bytes_are_owed() {
         let (used, profile) = (TenantUse::default(), limited(&[(Limit::RequestBytesPerSecond, 1_000)]));
         assert_eq!(used.received(&profile, 1_000, 1), Duration::ZERO);
-        let wait = used.received(&profile, 500, 0);
-        assert!(wait > Duration::from_millis(400) && wait <= Duration::from_millis(500), "{wait:?}");
+        assert_eq!(used.received(&profile, 500, 0), Duration::from_millis(500));
         assert_eq!(used.received(&Profile::default(), 1 << 30, 1 << 30), Duration::ZERO);
     }
 }
