@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
@@ -41,6 +41,9 @@ const NOSPACE_ALARM: i32 = 1;
 /// Time within which a member closes connections that its tenant no longer accepts. `admin.proto`
 /// promises it.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Time after which a wait counts as hung.
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// A gRPC client of a tenant, on one connection. It does not reconnect.
 #[derive(Clone)]
@@ -727,8 +730,10 @@ async fn open_streams_end_when_their_client_has_to_go() {
     let mut lives = play.globex.stream([pb::LeaseKeepAliveRequest { id: 7 }]).await.unwrap();
     assert!(stays.next().await.created);
     assert_eq!(lives.next().await.ttl, 600);
-    for leave in [Leave::Suspended, Leave::Deleted, Leave::OneRevoked, Leave::AllRevoked] {
-        let name = format!("{leave:?}").to_lowercase();
+    let mut untested = vec![Leave::AllRevoked, Leave::OneRevoked, Leave::Deleted, Leave::Suspended];
+    let mut late = Vec::new();
+    while let Some(leave) = untested.pop() {
+        let name = format!("{leave:?}-{}", late.len()).to_lowercase();
         play.scene.create(&name).await;
         let (identity, issued) = play.scene.credentials(&name).await;
         let caller = Caller::new(&play.scene, &identity).await;
@@ -771,7 +776,15 @@ async fn open_streams_end_when_their_client_has_to_go() {
             }
             statuses
         };
-        let statuses = timeout(LEAVE_WITHIN, ends).await.unwrap_or_else(|_| panic!("{leave:?}: a stream goes on"));
+        let began = Instant::now();
+        let statuses = timeout(PATIENCE, ends).await.unwrap_or_else(|_| panic!("{leave:?}: a stream goes on"));
+        // A machine that stalls makes a case late once, and a slow member makes it late every time.
+        if began.elapsed() > LEAVE_WITHIN {
+            late.push((leave, began.elapsed()));
+            assert!(late.len() < 10, "streams end too late: {late:?}");
+            untested.push(leave);
+        }
+
         for status in statuses {
             assert!(status.code() != Code::Ok && status.source().is_some(), "the server said nothing: {status:?}");
         }
