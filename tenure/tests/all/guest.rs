@@ -2,7 +2,7 @@
 
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::executor::block_on;
@@ -80,8 +80,14 @@ fn a_store_works_after_its_runtime_without_one_and_with_paused_time() {
     let lease_expires = async || {
         let client = store.client("default").await.unwrap();
         let mut watcher = client.watch(KeyRange::key("lock")).unwrap();
-        let lease = client.grant_lease(Duration::from_secs(3)).await.unwrap();
-        client.put_with(PutRequest::new("lock", "").with_lease(lease)).await.unwrap();
+        // On a machine that stalls, a lease may be over before its key is written.
+        let ttl = Duration::from_secs(3);
+        loop {
+            let granted_at = Instant::now();
+            let lease = client.grant_lease(ttl).await.unwrap();
+            let Err(refusal) = client.put_with(PutRequest::new("lock", "").with_lease(lease)).await else { break };
+            assert!(refusal.kind() == ErrorKind::LeaseNotFound && granted_at.elapsed() >= ttl, "{refusal:?}");
+        }
         futures::future::try_join_all((0..20).map(|number| client.put([number], ""))).await.unwrap();
         for wanted in [EventKind::Put, EventKind::Delete] {
             assert_eq!(watcher.next().await.unwrap().unwrap()[0].kind, wanted);

@@ -158,16 +158,18 @@ async fn without_a_majority_only_local_reads_work() {
 async fn a_lease_is_kept_alive_until_the_majority_is_lost() {
     let dir = tempfile::tempdir().unwrap();
     let (client, other) = start_two(&dir).await;
-    let kept = client.grant_lease(Duration::from_secs(3)).await.unwrap();
+    // A stall of a busy machine must fit into two thirds of this.
+    let ttl = Duration::from_secs(9);
+    let kept = client.grant_lease(ttl).await.unwrap();
     let holder = client.clone();
     let keeping = tokio::spawn(async move { holder.keep_alive(kept).await });
 
     // A longer lease that nobody renews expires meanwhile.
-    let left = client.grant_lease(Duration::from_secs(4)).await.unwrap();
+    let left = client.grant_lease(ttl + Duration::from_secs(1)).await.unwrap();
     let put = client.put_with(PutRequest::new("left", "").with_lease(left)).await.unwrap();
     client.watch(WatchOptions::new(KeyRange::key("left")).after(put.revision)).unwrap().next().await.unwrap().unwrap();
     assert_eq!(client.keep_alive(left).await.kind(), ErrorKind::LeaseNotFound);
-    assert_eq!(client.renew_lease(kept).await.unwrap(), Duration::from_secs(3));
+    assert_eq!(client.renew_lease(kept).await.unwrap(), ttl);
 
     other.stop().await;
     assert_eq!(keeping.await.unwrap().kind(), ErrorKind::Unavailable);

@@ -211,7 +211,9 @@ async fn keep_alive(mut client: Client, id: i64) {
 // because of it: neither through the old leader, which hears no peer, nor through the next one.
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_outlive_the_loss_of_a_quorum() {
-    const TTL: Duration = Duration::from_secs(2);
+    // A leader needs two election timeouts to see that it is alone. Until then the time of leases
+    // runs, and a busy machine may stall for seconds meanwhile.
+    const TTL: Duration = Duration::from_secs(7);
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(3, dir.path(), &["--election-timeout=500", "--heartbeat-interval=50"]);
     for (key, leader_stays) in [("leader gone", false), ("leader alone", true)] {
@@ -220,10 +222,7 @@ async fn leases_outlive_the_loss_of_a_quorum() {
         let gone: Vec<usize> = (0..3).filter(|at| *at != stays).collect();
 
         let mut client = Client::new(cluster.members[stays].client);
-        // A leader needs two election timeouts to see that it is alone. Until then the time of
-        // leases runs.
-        let ttl = if leader_stays { 2 * TTL } else { TTL };
-        let grant = pb::LeaseGrantRequest { ttl: i64::try_from(ttl.as_secs()).unwrap(), id: 0 };
+        let grant = pb::LeaseGrantRequest { ttl: i64::try_from(TTL.as_secs()).unwrap(), id: 0 };
         let granted: pb::LeaseGrantResponse = answer(&mut client, "/etcdserverpb.Lease/LeaseGrant", &grant).await;
         assert_eq!(granted.ttl, grant.ttl);
         // On a busy machine the put and the kills may take longer than the lease lives.
@@ -237,7 +236,7 @@ async fn leases_outlive_the_loss_of_a_quorum() {
 
         let mut look = tokio::time::interval(Duration::from_millis(100));
         let lost = Instant::now();
-        while lost.elapsed() < ttl + TTL / 2 {
+        while lost.elapsed() < TTL + Duration::from_secs(1) {
             assert!(has_key(&cluster, stays, key, true).await, "{key}: ended after {:?}", lost.elapsed());
             look.tick().await;
         }
@@ -250,7 +249,7 @@ async fn leases_outlive_the_loss_of_a_quorum() {
         }
         until("nobody keeps it alive", async || (!has_key(&cluster, gone[0], key, false).await).then_some(())).await;
         // The key existed when the quorum was back, and its lease lived its full time again.
-        assert!(before.elapsed() >= ttl, "{key}: it lives its time again, not {:?}", before.elapsed());
+        assert!(before.elapsed() >= TTL, "{key}: it lives its time again, not {:?}", before.elapsed());
     }
 }
 
