@@ -82,10 +82,12 @@ func TestImport(t *testing.T) {
 	compacted = load.awaitMore()
 	_, err = client.Compact(harness.Context(t), compacted)
 	harness.Must(t, err)
+	beforeLastWrite := time.Now()
 	load.awaitMore()
 	load.stop()
 	close(ended)
 	third.succeed()
+	harness.Equal(t, "the cut-over has waited for the silence", time.Since(beforeLastWrite) >= 3*time.Second, true)
 
 	same(t, "the tenant", seen(t, acme.client(t), compacted+1), seen(t, client, compacted+1))
 	now, err := client.Get(harness.Context(t), "now")
