@@ -781,7 +781,7 @@ async fn open_streams_end_when_their_client_has_to_go() {
         // A machine that stalls makes a case late once, and a slow member makes it late every time.
         if began.elapsed() > LEAVE_WITHIN {
             late.push((leave, began.elapsed()));
-            assert!(late.len() < 10, "streams end too late: {late:?}");
+            assert!(late.len() <= 2, "streams end too late: {late:?}");
             untested.push(leave);
         }
 

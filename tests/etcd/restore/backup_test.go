@@ -312,13 +312,14 @@ func TestMoments(t *testing.T) {
 		return err == nil
 	}
 
+	const stallsMax = 4
 	restored, lacking := 0, 0
 	// The second of the first copy comes first.
 	random := slices.DeleteFunc(rand.New(rand.NewPCG(25, 3)).Perm(seconds), func(second int) bool { return second == 0 })
 	for _, second := range append([]int{0}, random...) {
 		at, name := first.Add(time.Duration(second)*time.Second), fmt.Sprintf("acme-%d", second)
 		if !restore(at, name) {
-			if lacking++; second == 0 || lacking == moments {
+			if lacking++; second == 0 || lacking > stallsMax {
 				t.Fatalf("the backup lacks second %d, and %d of %d seconds so far", second, lacking, lacking+restored)
 			}
 			continue
