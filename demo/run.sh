@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The tour of `make demo` (docs/start/demo.md). It needs tenured, tenurectl, kube-apiserver,
 # kube-controller-manager and kubectl on the PATH. Every command that it prints is run as printed,
-# and the first one that fails ends the demo.
+# and the first one that fails ends the demo. Only `tenurectl check` is repeated.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/fleet.sh"
