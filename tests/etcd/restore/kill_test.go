@@ -35,20 +35,35 @@ func TestKills(t *testing.T) {
 	noPart := watchCounts(t, cluster, all.Count)
 
 	restore := []string{"tenant", "restore", "acme", "--from", snapshot}
-	first := o.start(restore...)
-	const step = txns * 300_000 / 20
+	// The restore advances only while the test waits for that, so it cannot end before the kills.
+	allowed := newRation()
+	first := o.rationed(allowed).start(restore...)
+	advance := func() {
+		const step = txns * 300_000 / 20
+		wanted := o.arriving()["acme"] + step
+		harness.Await(t, "more of acme", func() bool {
+			select {
+			case err := <-first.ended:
+				t.Fatalf("the restore ended before it was interrupted: %v", err)
+			default:
+			}
+			allowed.refill()
+			return o.arriving()["acme"] >= wanted
+		})
+	}
 	for _, choose := range []func() *harness.Member{
 		func() *harness.Member { return cluster.Members[0] },
 		func() *harness.Member { return leader(t, cluster) },
 	} {
-		first.awaitMore("acme", step)
+		advance()
 		member := choose()
 		member.Kill()
-		first.awaitMore("acme", step)
+		advance()
 		// The restore does not wait for the member.
 		member.Launch()
 	}
 	first.kill()
+	close(allowed)
 	harness.Equal(t, "restores after tenurectl was killed", len(o.arriving()), 1)
 	o.run(restore...)
 	for _, member := range cluster.Members {

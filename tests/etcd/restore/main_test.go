@@ -125,20 +125,6 @@ func (o *operator) start(args ...string) *command {
 	return c
 }
 
-// awaitMore waits until so many further bytes of the tenant have arrived.
-func (c *command) awaitMore(tenant string, bytes uint64) {
-	c.t.Helper()
-	before := c.arriving()[tenant]
-	harness.Await(c.t, "more of "+tenant, func() bool {
-		select {
-		case err := <-c.ended:
-			c.t.Fatalf("%v ended before it was interrupted: %v", c.cmd.Args, err)
-		default:
-		}
-		return c.arriving()[tenant] >= before+bytes
-	})
-}
-
 func (c *command) kill() {
 	_ = c.cmd.Process.Kill()
 	<-c.ended

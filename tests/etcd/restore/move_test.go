@@ -3,8 +3,6 @@ package restore
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -178,40 +176,6 @@ func (u *user) check() {
 		}
 	}
 	u.t.Logf("%d writes, %d events, longest write and read %v", len(u.written), len(u.seen), u.longest)
-}
-
-// relay passes connections on to a cell. What clients send waits while the gate is locked.
-func relay(t testing.TB, url string, gate *sync.Mutex) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	harness.Must(t, err)
-	t.Cleanup(func() { _ = listener.Close() })
-	pass := func(client net.Conn) {
-		defer client.Close()
-		server, err := net.Dial("tcp", strings.TrimPrefix(url, "https://"))
-		if err != nil {
-			return
-		}
-		defer server.Close()
-		go func() { _, _ = io.Copy(gated{server, gate}, client) }()
-		_, _ = io.Copy(client, server)
-	}
-	go func() {
-		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
-			go pass(client)
-		}
-	}()
-	return "https://" + listener.Addr().String()
-}
-
-type gated struct {
-	io.Writer
-	gate *sync.Mutex
-}
-
-func (g gated) Write(bytes []byte) (int, error) {
-	g.gate.Lock()
-	defer g.gate.Unlock()
-	return g.Writer.Write(bytes)
 }
 
 // TestRequestsOnTheirWayDuringAMove has a write and a watch of history reach the old cell when that
