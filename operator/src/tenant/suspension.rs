@@ -82,6 +82,16 @@ pub(super) async fn suspender(
     Ok(if matches!(object.spec.state, WantedState::Suspended) { Suspender::Spec } else { Suspender::Nobody })
 }
 
+/// Returns the tenant as it is now. Ends the reconcile if an administrator has suspended or resumed
+/// the tenant since `before`, because the reconcile would undo that.
+pub(super) async fn read_again(link: &mut CellLink, before: &api::Tenant) -> Result<api::Tenant, Problem> {
+    let now = link.tenant(&before.name).await?.unwrap_or_else(|| before.clone());
+    if is_suspended_by_hand(&now) != is_suspended_by_hand(before) {
+        return Err(Problem::new(Reason::Outdated, "the tenant was suspended or resumed meanwhile"));
+    }
+    Ok(now)
+}
+
 /// Gives a tenant a state. Returns whether it had another one. The label of the operator's own
 /// suspension is there for as long as that suspension is.
 pub(super) async fn set_state(
@@ -98,10 +108,7 @@ pub(super) async fn set_state(
         return Ok(false);
     }
 
-    // An administrator may have suspended the tenant since this reconcile began.
-    if !is_suspended_by_hand(tenant) && link.tenant(&name).await?.as_ref().is_some_and(is_suspended_by_hand) {
-        return Err(Problem::new(Reason::Outdated, "the tenant was suspended meanwhile"));
-    }
+    read_again(link, tenant).await?;
 
     let mut labelled = Ok(());
     if is_own && !is_labelled {

@@ -49,7 +49,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     };
     // The DataStore's step may have restored the tenant, or have changed its labels.
     if scope.object.spec.kamaji.is_some() {
-        tenant = link.tenant(&tenant.name).await?.unwrap_or(tenant);
+        tenant = suspension::read_again(&mut link, &tenant).await?;
     }
     // The Secrets of an empty successor must not replace those of the erased plane.
     if !is_erased(&tenant) {

@@ -35,6 +35,7 @@ func TestTenants(t *testing.T) {
 	t.Run("PlaneComesBack", func(t *testing.T) { planeComesBack(c.on(t)) })
 	t.Run("Forms", func(t *testing.T) { forms(c.on(t)) })
 	t.Run("Suspensions", func(t *testing.T) { suspensions(c.on(t)) })
+	t.Run("SuspensionDuringAReconcile", func(t *testing.T) { suspensionDuringAReconcile(c.on(t)) })
 	t.Run("ChangesByHand", func(t *testing.T) { changesByHand(c.on(t)) })
 	t.Run("Adoption", func(t *testing.T) { adoption(c.on(t)) })
 	t.Run("OtherCell", func(t *testing.T) { otherCell(c.on(t)) })
