@@ -12,6 +12,8 @@ mod admission;
 mod blobs;
 mod collector;
 mod cursor;
+mod database;
+mod directory;
 mod exit;
 mod newest;
 mod options;
@@ -24,43 +26,38 @@ mod verify;
 use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, FlushOptions,
-    LruCacheOptions, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Options, Range, ReadOptions, ReadTier, Snapshot,
+    WriteBatch, WriteOptions,
 };
 use self_cell::self_cell;
 use tenure_tasks::Supervisor;
 
-use self::admission::Admission;
 use self::blobs::BlobFile;
 use self::collector::{Collected, Collector, drop_all_garbage};
 use self::cursor::RocksCursor;
+use self::database::{Database, fault, handle_in, open_database};
+use self::directory::{ACTIVE, NAME_PREFIX, active_name, remove_others};
 pub(crate) use self::newest::NewestVersion;
-use self::newest::NewestVersions;
 pub use self::options::RocksOptions;
-use self::options::{database_options, families, memtable_bytes};
+use self::options::{database_options, memtable_bytes};
 use self::pacing::Pacer;
-use self::rewrite::{PieceSize, RangePiece, WriteGate};
+use self::rewrite::{PieceSize, RangePiece};
 use self::sweep::{Sweeper, Swept};
 use self::throttle::{FILES_OF_BULK, Throttle};
-use self::verify::{QUICKLY, SLOWLY, find_blob_files, open_copy, verify};
+use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
 use super::batch::{Batch, Family};
 use super::interface::{Engine, IsRight, Pacing, Reader, Writers};
-use super::removal::{self, REMOVED};
+use super::removal;
 use super::worker::Worker;
 use crate::error::Fault;
-use crate::fault_kind::LostPart;
-
-/// Bytes that RocksDB adds to each row of a write, and to the write as a whole, at most.
-const ROW_FRAME_BYTES: usize = 12;
 
 /// A RocksDB database. See the module's essay.
 pub struct RocksEngine {
@@ -92,49 +89,8 @@ pub struct RocksEngine {
     supervisor: Supervisor,
 }
 
-/// An open database. Views keep it when another database replaces it. Its files are removed when
-/// the last view is dropped.
-struct Database {
-    db: DB,
-    gate: WriteGate,
-    admission: Admission,
-    newest: NewestVersions,
-    /// `None` until the cluster version is known. Until then no blob file is made or emptied.
-    uses_blob_files: Mutex<Option<bool>>,
-    // After `db` in this order, so that RocksDB closes the files before they are removed.
-    files: Files,
-}
-
-/// Files of a database, removed on drop if another database has replaced it.
-struct Files {
-    /// Name of its directory inside the base directory. Empty: the base directory itself.
-    name: String,
-    /// The base directory. Set when another database has replaced this one.
-    superseded_in: OnceLock<PathBuf>,
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        if let Some(base) = self.superseded_in.get()
-            && let Err(error) = remove_others(base, None, Some(&self.name))
-        {
-            tracing::warn!(%error, "remove the files of a replaced state; the next start does");
-        }
-    }
-}
-
-/// Text file that names the directory of the current database. Without it, that is the base
-/// directory itself, until a copy from another member first replaces the data.
-const ACTIVE: &str = "ACTIVE";
-
-/// Prefix of the directories of databases that came from other members. A number follows it.
-const NAME_PREFIX: &str = "db-";
-
 /// RocksDB's error text for work that was interrupted by the end of all background work.
 const STOPPED: &str = "Shutdown in progress";
-
-/// RocksDB's property with the sequence number of the oldest snapshot. 0 = there is none.
-const OLDEST_VIEW: &CStr = c"rocksdb.oldest-snapshot-sequence";
 
 /// RocksDB's property with the bytes of a family's current blob files.
 const BLOB_BYTES: &CStr = c"rocksdb.live-blob-file-size";
@@ -497,157 +453,10 @@ impl Collected for TendedDatabase {
     }
 }
 
-impl Database {
-    fn new(db: DB, name: String, newest_bytes: usize) -> Self {
-        let files = Files { name, superseded_in: OnceLock::new() };
-        Database {
-            db,
-            gate: WriteGate::default(),
-            admission: Admission::default(),
-            newest: NewestVersions::new(newest_bytes),
-            uses_blob_files: Mutex::new(None),
-            files,
-        }
-    }
-
-    fn uses_blob_files(&self) -> Option<bool> {
-        *self.uses_blob_files.lock()
-    }
-
-    /// Returns the batch in RocksDB's form.
-    fn writes_of(&self, batch: &Batch) -> WriteBatch {
-        let mut bytes = ROW_FRAME_BYTES;
-        for family in Family::ALL {
-            batch.for_each(family, |(key, value)| bytes += ROW_FRAME_BYTES + key.len() + value.map_or(0, <[u8]>::len));
-        }
-        let mut writes = WriteBatch::with_capacity_bytes(bytes);
-        for family in Family::ALL {
-            let handle = self.handle(family);
-            for (lower, upper) in batch.cleared() {
-                writes.delete_range_cf(handle, lower, upper);
-            }
-            batch.for_each(family, |(key, value)| match value {
-                Some(value) => writes.put_cf(handle, key, value),
-                None => writes.delete_cf(handle, key),
-            });
-        }
-        writes
-    }
-
-    /// Makes all families durable together, and waits for it.
-    fn flush(&self, remover: &Worker) -> Result<(), Fault> {
-        remover.ask();
-        let handles = Family::ALL.map(|family| self.handle(family));
-        self.db.flush_cfs_opt(&handles, &FlushOptions::default()).map_err(fault)
-    }
-
-    fn get(&self, family: Family, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, Fault> {
-        let value = self.db.get_pinned_cf_opt(self.handle(family), key, options).map_err(fault)?;
-        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
-    }
-
-    /// Returns the files in level 0 of the family that has the most.
-    fn level0_files(&self) -> u64 {
-        self.of_all(c"rocksdb.num-files-at-level0").into_iter().max().unwrap_or(0)
-    }
-
-    /// Returns a property of each family.
-    fn of_all(&self, name: &CStr) -> [u64; Family::ALL.len()] {
-        Family::ALL.map(|family| self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0))
-    }
-
-    /// Returns a property of the family kv.
-    fn of_kv(&self, name: &CStr) -> u64 {
-        self.db.property_int_value_cf(self.handle(Family::Kv), name).ok().flatten().unwrap_or(0)
-    }
-
-    /// Returns the sequence number of the oldest view.
-    fn oldest_view(&self) -> Result<Option<u64>, Fault> {
-        let oldest = self.db.property_int_value(OLDEST_VIEW).map_err(fault)?;
-        Ok(oldest.filter(|oldest| *oldest > 0))
-    }
-
-    fn handle(&self, family: Family) -> &ColumnFamily {
-        handle_in(&self.db, family)
-    }
-}
-
 fn cleared(lower: &[u8], upper: &[u8]) -> Batch {
     let mut batch = Batch::default();
     batch.clear_range(lower.to_vec(), upper.to_vec());
     batch
-}
-
-fn handle_in(db: &DB, family: Family) -> &ColumnFamily {
-    db.cf_handle(family.name()).expect("every family was created at open")
-}
-
-/// A block that does not fit into a shard of the cache is decompressed at every read, also for the
-/// other tenants that have rows in it. One value may have 16 MiB, and files of earlier releases
-/// have their index in one block.
-const CACHE_SHARD_BYTES_MIN: usize = 32 << 20;
-const CACHE_SHARDS_MAX: usize = 8;
-
-fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
-    let mut of_cache = LruCacheOptions::default();
-    of_cache.set_capacity(options.block_cache_bytes);
-    let shards = (options.block_cache_bytes / CACHE_SHARD_BYTES_MIN).clamp(1, CACHE_SHARDS_MAX);
-    of_cache.set_num_shard_bits(shards.ilog2().cast_signed());
-    let cache = Cache::new_lru_cache_opts(&of_cache);
-    // The engine's threads keep the priority of the process. With a lower one they would wait for
-    // every busy program of the machine, and writes stop when flushes or compactions fall behind.
-    let db = DB::open_cf_descriptors(&database_options(options), dir, families(&cache, options)).map_err(fault)?;
-    exit::note_open_database();
-
-    // An engine compaction that is due could remove a file between the list and its check.
-    db.disable_file_deletions().map_err(fault)?;
-    find_blob_files(&db, dir)?;
-    db.enable_file_deletions().map_err(fault)?;
-    Ok(db)
-}
-
-/// Returns the name of the current database's directory inside the base directory.
-fn active_name(base: &Path) -> Result<String, Fault> {
-    let path = base.join(ACTIVE);
-    let text = match std::fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(String::new()),
-        Err(error) => return Err(error.into()),
-    };
-    let damaged = || Fault::lost(LostPart::ActiveName, text.clone());
-    let name = text.strip_suffix('\n').ok_or_else(damaged)?;
-    let number = name.strip_prefix(NAME_PREFIX).and_then(|number| number.parse::<u64>().ok());
-    number.map(|_| name.to_string()).ok_or_else(damaged)
-}
-
-/// Removes databases in `base`: all except `kept`, or only `gone`. The database in the base
-/// directory itself consists of all files there except the directories of other databases, the file
-/// that names the current one with its hidden draft, and the files whose space is being released.
-fn remove_others(base: &Path, kept: Option<&str>, gone: Option<&str>) -> Result<(), Fault> {
-    for entry in std::fs::read_dir(base)? {
-        let entry = entry?;
-        let file_name = entry.file_name();
-        let file_name = file_name.to_string_lossy();
-        let name = if file_name.starts_with(NAME_PREFIX) { &file_name } else { "" };
-        if file_name.starts_with(ACTIVE)
-            || file_name.starts_with('.')
-            || file_name == REMOVED
-            || kept == Some(name)
-            || gone.is_some_and(|gone| gone != name)
-        {
-            continue;
-        }
-        if entry.file_type()?.is_dir() {
-            std::fs::remove_dir_all(entry.path())?;
-        } else {
-            std::fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
-}
-
-fn fault(error: rocksdb::Error) -> Fault {
-    Fault::Engine(error.into_string())
 }
 
 impl Engine for RocksEngine {

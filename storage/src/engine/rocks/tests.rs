@@ -1,6 +1,7 @@
 //! Tests of the engine on a real RocksDB.
 
 use super::*;
+use crate::engine::removal::REMOVED;
 use crate::engine::{Cursor, MemoryEngine};
 
 /// Returns a value that the engine cannot compress. `bytes` is a multiple of four.
