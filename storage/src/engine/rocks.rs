@@ -15,6 +15,7 @@ mod cursor;
 mod database;
 mod directory;
 mod exit;
+mod native;
 mod newest;
 mod options;
 mod pacing;

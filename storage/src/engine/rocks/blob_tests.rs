@@ -86,6 +86,32 @@ fn blob_files_come_and_go_with_the_cluster_version() {
     assert_has(&engine, 2, 0..10);
 }
 
+/// The compaction ends above the last level. It writes a blob file, and its last table has only a
+/// range tombstone, which covers nothing. RocksDB deletes that table (facebook/rocksdb#14897).
+#[test]
+fn older_values_move_into_blob_files_beside_a_deleted_tenant() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let current = engine.current();
+    let set = |options: &[(&str, &str)]| current.db.set_options_cf(current.handle(Family::Kv), options).unwrap();
+    fill(&engine, 1, 100);
+    engine.compact().unwrap();
+    set(&[("max_bytes_for_level_base", "4000000"), ("max_compaction_bytes", "1")]);
+    fill(&engine, 1, 2);
+    engine.write(&cleared(&[5], &[6])).unwrap();
+    fill(&engine, 1, 2);
+
+    engine.use_blob_files(true).unwrap();
+    set(&[("level0_file_num_compaction_trigger", "2")]);
+    while current.of_kv(c"rocksdb.num-files-at-level0") > 0 {
+        assert_eq!(engine.failed_jobs(), 0);
+        std::thread::yield_now();
+    }
+    assert!(engine.blob_bytes() > 0);
+    fill(&engine, 2, 1);
+    assert_has(&engine, 1, 0..100);
+}
+
 #[test]
 fn an_engine_compaction_copies_no_large_value() {
     let dir = tempfile::tempdir().unwrap();

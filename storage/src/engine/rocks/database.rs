@@ -11,6 +11,7 @@ use rocksdb::{Cache, ColumnFamily, DB, FlushOptions, LruCacheOptions, ReadOption
 use super::admission::Admission;
 use super::directory::Files;
 use super::exit;
+use super::native::FileManager;
 use super::newest::NewestVersions;
 use super::options::{RocksOptions, database_options, families};
 use super::rewrite::WriteGate;
@@ -129,9 +130,12 @@ pub(super) fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fa
     let shards = (options.block_cache_bytes / CACHE_SHARD_BYTES_MIN).clamp(1, CACHE_SHARDS_MAX);
     of_cache.set_num_shard_bits(shards.ilog2().cast_signed());
     let cache = Cache::new_lru_cache_opts(&of_cache);
+
+    let mut of_database = database_options(options);
+    let _manager = FileManager::install(&mut of_database)?;
     // The engine's threads keep the priority of the process. With a lower one they would wait for
     // every busy program of the machine, and writes stop when flushes or compactions fall behind.
-    let db = DB::open_cf_descriptors(&database_options(options), dir, families(&cache, options)).map_err(fault)?;
+    let db = DB::open_cf_descriptors(&of_database, dir, families(&cache, options)).map_err(fault)?;
     exit::note_open_database();
 
     // An engine compaction that is due could remove a file between the list and its check.
