@@ -189,6 +189,43 @@ fn the_values_of_a_deleted_tenant_leave_the_disk() {
 }
 
 #[test]
+fn a_start_removes_unfinished_blob_files_and_no_other_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 10);
+    drop(engine);
+    let whole = std::fs::read(&blob_paths(dir.path())[0]).unwrap();
+
+    // A kill leaves the beginning of a file. A power cut may leave zeros, or nothing.
+    let zeros_at_end = [&whole[..whole.len() - 8], &[0; 8]].concat();
+    let unfinished = [("000003.blob", &whole[..300_000]), ("000900.blob", &zeros_at_end), ("000901.blob", &[])];
+    let foreign = ["notes.blob", "000900.blob.saved", "db-notes"];
+    unfinished.iter().for_each(|(name, bytes)| std::fs::write(dir.path().join(name), bytes).unwrap());
+    foreign.iter().for_each(|name| std::fs::write(dir.path().join(name), "mine").unwrap());
+
+    let engine = open(dir.path());
+    assert_eq!(unfinished.map(|(name, _)| dir.path().join(name).exists()), [false; 3]);
+    assert_has(&engine, 1, 0..10);
+
+    // The database in this directory goes when a copy replaces it.
+    let copy = dir.path().join("copy");
+    engine.checkpoint(&copy, Family::Kv, &key(1, 0)).unwrap();
+    engine.replace(&copy, &|_| Ok(())).unwrap();
+    drop(engine);
+    assert_has(&open(dir.path()), 1, 0..10);
+    assert_eq!(foreign.map(|name| dir.path().join(name).exists()), [true; 3]);
+}
+
+#[test]
+fn a_finished_blob_file_stays_for_its_readers() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, 1, 10);
+    blobs::remove_unfinished(&directory::data_files(dir.path()).unwrap(), &[]).unwrap();
+    assert_eq!(blob_paths(dir.path()).len(), 1);
+}
+
+#[test]
 fn a_list_loads_no_older_version_of_a_large_value() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());

@@ -6,12 +6,16 @@
 //! decides when.
 
 use std::ffi::CStr;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::ptr::null;
 
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, ColumnFamily, DB};
 
+use super::directory::DataFile;
 use crate::error::Fault;
 
 /// RocksDB's description of a family's files. Its C API tells about single blob files only here.
@@ -19,6 +23,10 @@ const FILES: &CStr = c"rocksdb.sstables";
 
 /// The line of that description after which the blob files follow, the oldest first.
 const BLOB_FILES_HEADING: &str = "\n--- blob files ---";
+
+/// The end of a finished blob file: its length, and how it begins.
+const FOOTER_BYTES: u64 = 32;
+const FOOTER_MAGIC: [u8; 4] = 0x0024_8f37_u32.to_le_bytes();
 
 /// `BlobGarbageCollectionPolicy::kForce` and `BottommostLevelCompaction::kForceOptimized`.
 const FORCE_COLLECTION: i32 = 0;
@@ -68,6 +76,42 @@ pub(super) fn list(db: &DB, family: &ColumnFamily) -> Result<Vec<BlobFile>, Faul
         files.push(BlobFile::parse(line).ok_or_else(unknown)?);
     }
     Ok(files)
+}
+
+/// Removes the blob files that a crash or a failed job has left unfinished. RocksDB would keep them
+/// for ever. `listed` must have no file of a job that was still running when `owned` was read.
+pub(super) fn remove_unfinished(listed: &[DataFile], owned: &[BlobFile]) -> io::Result<()> {
+    for file in listed.iter().filter(|file| file.is_blob_file) {
+        let is_owned = owned.binary_search_by_key(&file.number, |owned| owned.number).is_ok();
+        if is_owned {
+            continue;
+        }
+
+        // A finished file may still have a reader. RocksDB removes that file itself.
+        match has_footer(&file.path) {
+            Ok(true) => {}
+            Ok(false) => {
+                tracing::info!(path = %file.path.display(), "remove an unfinished blob file");
+                std::fs::remove_file(&file.path)?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// A footer ends with the masked CRC of its other bytes.
+fn has_footer(path: &Path) -> io::Result<bool> {
+    let file = File::open(path)?;
+    let Some(at) = file.metadata()?.len().checked_sub(FOOTER_BYTES) else { return Ok(false) };
+    let mut fields = [0; 28];
+    let mut checksum = [0; 4];
+    file.read_exact_at(&mut fields, at)?;
+    file.read_exact_at(&mut checksum, at + fields.len() as u64)?;
+
+    let masked = crc32c::crc32c(&fields).rotate_right(15).wrapping_add(0xa282_ead8);
+    Ok(fields.starts_with(&FOOTER_MAGIC) && checksum == masked.to_le_bytes())
 }
 
 /// Compacts all tables of a family, and copies the live values out of this share of its blob files,

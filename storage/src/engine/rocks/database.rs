@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use rocksdb::{Cache, ColumnFamily, DB, FlushOptions, LruCacheOptions, ReadOptions, WriteBatch};
 
 use super::admission::Admission;
-use super::directory::Files;
+use super::blobs;
+use super::directory::{Files, data_files};
 use super::exit;
 use super::native::FileManager;
 use super::newest::NewestVersions;
@@ -131,6 +132,8 @@ pub(super) fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fa
     of_cache.set_num_shard_bits(shards.ilog2().cast_signed());
     let cache = Cache::new_lru_cache_opts(&of_cache);
 
+    // Listed before the engine's jobs begin to write files.
+    let listed = data_files(dir)?;
     let mut of_database = database_options(options);
     let _manager = FileManager::install(&mut of_database)?;
     // The engine's threads keep the priority of the process. With a lower one they would wait for
@@ -140,8 +143,12 @@ pub(super) fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fa
 
     // An engine compaction that is due could remove a file between the list and its check.
     db.disable_file_deletions().map_err(fault)?;
-    find_blob_files(&db, dir)?;
+    let owned = find_blob_files(&db, dir)?;
     db.enable_file_deletions().map_err(fault)?;
+
+    if let Err(error) = blobs::remove_unfinished(&listed, &owned) {
+        tracing::warn!(%error, "remove unfinished blob files; the next start tries again");
+    }
     Ok(db)
 }
 

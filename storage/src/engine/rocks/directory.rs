@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use crate::engine::removal::REMOVED;
 use crate::error::Fault;
 use crate::fault_kind::LostPart;
 
@@ -47,20 +46,13 @@ pub(super) fn active_name(base: &Path) -> Result<String, Fault> {
 }
 
 /// Removes databases in `base`: all except `kept`, or only `gone`. The database in the base
-/// directory itself consists of all files there except the directories of other databases, the file
-/// that names the current one with its hidden draft, and the files whose space is being released.
+/// directory itself consists of the files there that RocksDB has named.
 pub(super) fn remove_others(base: &Path, kept: Option<&str>, gone: Option<&str>) -> Result<(), Fault> {
     for entry in std::fs::read_dir(base)? {
         let entry = entry?;
         let file_name = entry.file_name();
-        let file_name = file_name.to_string_lossy();
-        let name = if file_name.starts_with(NAME_PREFIX) { &file_name } else { "" };
-        if file_name.starts_with(ACTIVE)
-            || file_name.starts_with('.')
-            || file_name == REMOVED
-            || kept == Some(name)
-            || gone.is_some_and(|gone| gone != name)
-        {
+        let Some(name) = database_of(&file_name.to_string_lossy()) else { continue };
+        if kept == Some(&name) || gone.is_some_and(|gone| gone != name) {
             continue;
         }
         if entry.file_type()?.is_dir() {
@@ -70,4 +62,47 @@ pub(super) fn remove_others(base: &Path, kept: Option<&str>, gone: Option<&str>)
         }
     }
     Ok(())
+}
+
+/// Returns the name of the database to which an entry of the base directory belongs.
+fn database_of(file_name: &str) -> Option<String> {
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
+    if file_name.strip_prefix(NAME_PREFIX).is_some_and(is_number) {
+        return Some(file_name.to_string());
+    }
+
+    let is_of_rocksdb = match file_name.split_once(['.', '-']) {
+        Some((number, "sst" | "blob" | "log" | "dbtmp")) => is_number(number),
+        Some(("MANIFEST" | "OPTIONS", rest)) => is_number(rest.trim_end_matches(".dbtmp")),
+        Some(("LOG", rest)) => rest.strip_prefix("old.").is_some_and(is_number),
+        Some(_) => false,
+        None => matches!(file_name, "CURRENT" | "IDENTITY" | "LOCK" | "LOG"),
+    };
+    is_of_rocksdb.then(String::new)
+}
+
+/// A table or a blob file, as its directory lists it.
+pub(super) struct DataFile {
+    pub(super) path: PathBuf,
+    pub(super) number: u64,
+    pub(super) is_blob_file: bool,
+}
+
+/// Returns the tables and blob files in a database's directory. A missing directory has none.
+pub(super) fn data_files(dir: &Path) -> Result<Vec<DataFile>, Fault> {
+    let entries = match std::fs::read_dir(dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+
+    let mut files = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        if let Some((number, kind @ ("sst" | "blob"))) = entry.file_name().to_string_lossy().split_once('.')
+            && let Ok(number) = number.parse()
+        {
+            files.push(DataFile { path: entry.path(), number, is_blob_file: kind == "blob" });
+        }
+    }
+    Ok(files)
 }
