@@ -13,9 +13,14 @@
 //! file, so a broken link costs only what was on its way. The sender limits its rate, and keeps the
 //! snapshot for as long as a transfer uses it. A complete snapshot is synced and verified before
 //! raft hears of it.
+//!
+//! Before each file, the rest of the snapshot must fit on the disk, beside the bytes that the
+//! member keeps free ([`Peers::keep_free`](super::Peers::keep_free)). Otherwise the transfer is
+//! given up, and its files are removed.
 
 use std::path::Path;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -57,10 +62,6 @@ const LIST: u64 = 0;
 /// hangs.
 const CHUNK_WITHIN: Duration = Duration::from_secs(10);
 
-/// Bytes of the disk that a transfer leaves free. Members write their log there, and stop when they
-/// cannot.
-const LEFT_BYTES: u64 = 256 << 20;
-
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -75,13 +76,14 @@ fn chunk(bytes: &[u8]) -> Bytes {
 
 /// Reason why an attempt brought no snapshot.
 #[derive(Debug, thiserror::Error)]
-enum AttemptError {
+pub(super) enum AttemptError {
     #[error("the member has no such snapshot any more")]
     Gone,
     #[error(
-        "the disk has no room: {missing_bytes} bytes are missing, {free_bytes} free, of which {LEFT_BYTES} are kept"
+        "the disk has no room: it lacks {lacking_bytes} bytes, because the rest of the snapshot has {rest_bytes}, \
+         {kept_bytes} must stay free, and {free_bytes} are free"
     )]
-    NoRoom { missing_bytes: u64, free_bytes: u64 },
+    NoRoom { lacking_bytes: u64, rest_bytes: u64, kept_bytes: u64, free_bytes: u64 },
     /// Another attempt continues where this one ended.
     #[error("{0}")]
     CutOff(String),
@@ -271,17 +273,23 @@ async fn tell(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str, end: Fe
     source.ask(end as u64, "").await.map(drop)
 }
 
-async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str) -> Result<(), AttemptError> {
+pub(super) async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str) -> Result<(), AttemptError> {
     let own = AttemptError::write;
     let mut source = Source { grpc: ready(connect(&registry.config, url).await?).await?, registry, offer };
     tokio::fs::create_dir_all(&offer.path).await.map_err(own)?;
     let mut chunks = source.ask(LIST, "").await?;
     let files = parse_list(next_chunk(&mut chunks).await?)?;
-    check_room(&offer.path, files.iter().map(|(_, length)| length).sum())?;
+    let whole_bytes: u64 = files.iter().map(|(_, length)| length).sum();
+    let mut rest_bytes = whole_bytes.saturating_sub(bytes_in(&offer.path));
+
     for (name, length) in &files {
+        // Other work of the member uses the disk meanwhile.
+        check_room(&offer.path, rest_bytes, registry.kept_free_bytes.load(Ordering::Relaxed))?;
+
         let mut file = OpenOptions::new().create(true).append(true).open(offer.path.join(name)).await.map_err(own)?;
         let mut have = file.metadata().await.map_err(own)?.len();
         if have < *length {
+            rest_bytes = rest_bytes.saturating_sub(length - have);
             let copied = copy_rest(&mut source, name, &mut file, &mut have, *length).await;
             // After an error too: the next attempt continues at the end of the file, so no write
             // may be under way then.
@@ -322,18 +330,19 @@ async fn copy_rest(
     Ok(())
 }
 
-/// Checks that the disk has space for a directory of this size, and for its other uses.
+/// Checks that the disk has space for the rest of a snapshot, and for its other uses.
 ///
 /// # Errors
 /// [`AttemptError::NoRoom`].
-fn check_room(dir: &Path, bytes: u64) -> Result<(), AttemptError> {
-    let missing_bytes = bytes.saturating_sub(bytes_in(dir));
+fn check_room(dir: &Path, rest_bytes: u64, kept_bytes: u64) -> Result<(), AttemptError> {
     let Ok(disk) = rustix::fs::statvfs(dir) else { return Ok(()) };
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    if missing_bytes == 0 || missing_bytes.saturating_add(LEFT_BYTES) <= free_bytes {
+
+    let lacking_bytes = rest_bytes.saturating_add(kept_bytes).saturating_sub(free_bytes);
+    if rest_bytes == 0 || lacking_bytes == 0 {
         return Ok(());
     }
-    Err(AttemptError::NoRoom { missing_bytes, free_bytes })
+    Err(AttemptError::NoRoom { lacking_bytes, rest_bytes, kept_bytes, free_bytes })
 }
 
 async fn next_chunk(chunks: &mut tonic::Streaming<Bytes>) -> Result<Bytes, AttemptError> {

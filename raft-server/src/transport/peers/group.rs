@@ -20,6 +20,10 @@ use crate::snapshot::SnapshotOffer;
 use crate::transport::directory::{Directory, MemberList};
 use crate::transport::{Local, PeerMessage, SendFromAnywhere, Transport};
 
+/// Bytes of the disk that the fetch of a snapshot leaves free, until [`Peers::keep_free`] is
+/// called. Members write their log there, and stop when they cannot.
+const KEPT_FREE_BYTES: u64 = 256 << 20;
+
 /// The other members. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers(pub(super) Arc<PeerRegistry>);
@@ -38,6 +42,7 @@ impl Peers {
             calls: OnceLock::new(),
             fetching: Mutex::new(None),
             queue_bytes_max: AtomicUsize::new(super::registry::QUEUE_BYTES_MAX),
+            kept_free_bytes: KEPT_FREE_BYTES.into(),
         }))
     }
 
@@ -154,6 +159,13 @@ impl Peers {
     /// [`QUEUE_BYTES_MAX`](super::QUEUE_BYTES_MAX).
     pub fn limit_queues(&self, bytes_max: usize) {
         self.0.queue_bytes_max.store(bytes_max, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Internal. Sets the bytes of the disk that the fetch of a snapshot leaves free, in place of
+    /// 256 MiB. A fetch that is under way obeys from its next file on.
+    #[doc(hidden)]
+    pub fn keep_free(&self, bytes: u64) {
+        self.0.kept_free_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Returns the counters of each other member, by growing id.

@@ -1,7 +1,7 @@
 //! The other members as this one knows them, and the queues of messages to them.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,8 @@ pub(super) struct PeerRegistry {
     pub(super) fetching: Mutex<Option<AbortHandle>>,
     /// [`QUEUE_BYTES_MAX`], or less in a member with little memory.
     pub(super) queue_bytes_max: AtomicUsize,
+    /// Bytes of the disk that the fetch of a snapshot leaves free.
+    pub(super) kept_free_bytes: AtomicU64,
 }
 
 impl PeerRegistry {

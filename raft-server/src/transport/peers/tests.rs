@@ -14,10 +14,11 @@ use tokio::io::{AsyncReadExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
+use super::fetch::{AttemptError, attempt};
 use super::registry::is_bulk;
 use super::{PeerIdentity, Peers, PeersConfig, QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX, serve};
 use crate::config::Config;
-use crate::position::Position;
+use crate::position::{Conf, Position};
 use crate::snapshot::{OutgoingSnapshot, SnapshotOffer};
 use crate::tests::{PATIENCE, until};
 use crate::transport::{Local, Message, PeerMessage, Transport as _};
@@ -302,4 +303,66 @@ fn what_is_on_its_way_to_a_member_fits_into_its_queue() {
     // An entry is a batch, and travels whole.
     let message_bytes_max = config.message_bytes_max.max(config.batch_bytes_max as u64);
     assert!(config.inflight_messages_max as u64 * message_bytes_max <= QUEUE_BYTES_MAX as u64 / 2);
+}
+
+/// More than any disk has.
+const EXABYTE: u64 = 1 << 60;
+
+/// Offers a snapshot. While it sends the first file, the receiver comes to need its whole disk.
+struct Crowding {
+    snapshot: Arc<OutgoingSnapshot>,
+    receiver: Peers,
+    requests: std::sync::atomic::AtomicU64,
+}
+
+impl Local for Crowding {
+    fn deliver(&self, _: Vec<PeerMessage>) {}
+
+    fn outgoing_snapshot(&self, _: Position) -> Option<Arc<OutgoingSnapshot>> {
+        // The first request is for the list.
+        if self.requests.fetch_add(1, Ordering::Relaxed) == 1 {
+            self.receiver.keep_free(EXABYTE);
+        }
+        Some(Arc::clone(&self.snapshot))
+    }
+
+    fn snapshot_fetched(&self, _: SnapshotOffer, _: bool) -> crate::transport::FetchEnd {
+        crate::transport::FetchEnd::GivenUp
+    }
+
+    fn snapshot_refused(&self, _: Position) {}
+
+    fn report_unreachable(&self, _: u64) {}
+
+    fn report_removed(&self) {}
+}
+
+#[tokio::test]
+async fn a_fetch_checks_the_room_before_each_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("out");
+    std::fs::create_dir(&path).unwrap();
+    for name in ["a", "b", "c"] {
+        std::fs::write(path.join(name), [0; 1_000]).unwrap();
+    }
+
+    let (sender, receiver) = (peers(1), peers(RECEIVER));
+    let at = Position { index: 7, term: 1 };
+    let snapshot = Arc::new(OutgoingSnapshot { at, conf: Conf::default(), path, bytes: 3_000 });
+    sender.attach_local(Arc::new(Crowding { snapshot, receiver: receiver.clone(), requests: 0.into() }));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(serve(vec![listener], None, sender, std::future::pending()));
+
+    let offer = SnapshotOffer { from: 1, at, path: dir.path().join("in") };
+    receiver.keep_free(0);
+    let error = attempt(&receiver.0, &offer, &url).await.unwrap_err();
+    let AttemptError::NoRoom { free_bytes, .. } = error else { panic!("{error}") };
+    let lacking_bytes = 2_000 + EXABYTE - free_bytes;
+    assert!(error.to_string().starts_with(&format!("the disk has no room: it lacks {lacking_bytes} bytes")), "{error}");
+    assert_eq!(crate::snapshot::bytes_in(&offer.path), 1_000, "one file");
+
+    receiver.keep_free(0);
+    attempt(&receiver.0, &offer, &url).await.unwrap();
+    assert_eq!(crate::snapshot::bytes_in(&offer.path), 3_000);
 }
