@@ -41,7 +41,8 @@
 //! The state has no write-ahead log of its own. So from time to time it is made durable, and the
 //! log is truncated up to there. When the log has grown to half of `log_bytes_flush`, this thread
 //! checks what is durable by now. At `log_bytes_flush` it starts a flush in the background. Only at
-//! twice that, when the disk cannot keep up, does it wait for the flush.
+//! twice that, when the disk cannot keep up, does it wait for the flush. A purge of the log does
+//! not wait for any of that: its own thread checks what is durable, between two batches.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -65,7 +66,7 @@ use crate::position::Position;
 use crate::proposals::frame;
 use crate::proposals::frame::{Frame, Origin};
 use crate::proposals::waiting::{Proposal, Waiter};
-use crate::shared::{Answered, Shared};
+use crate::shared::{Answered, DurableProbe, Shared};
 use crate::snapshot::{self, Install, SnapshotOffer};
 use crate::state_machine::{CommittedEntry, StateMachine};
 
@@ -313,6 +314,17 @@ impl<S: StateMachine> ApplyHere for Mutex<Applier<S>> {
             })?;
         }
         Ok(Some(progress))
+    }
+}
+
+impl<S: StateMachine> DurableProbe for Mutex<Applier<S>> {
+    fn publish_durable_index(&self) -> Result<(), Fault> {
+        let applier = self.lock();
+        // After a fault the state may be in the middle of a batch or of a switch.
+        if !applier.shared.stopping() {
+            applier.publish_durable(applier.state_machine.durable_index()?);
+        }
+        Ok(())
     }
 }
 

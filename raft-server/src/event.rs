@@ -1,6 +1,7 @@
 //! The events that can make raft's thread act.
 
 use std::path::PathBuf;
+use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 use tenure_storage::Fault;
@@ -26,6 +27,12 @@ pub(crate) enum NodeEvent<R> {
     Applied,
     /// The durable index in the status has grown: the log can be truncated.
     Durable,
+    /// The log is to be truncated through this index, with the entries for members that lag. `done`
+    /// hears when that is durable, and is dropped if the log cannot go that far now.
+    Truncate {
+        through: u64,
+        done: Sender<()>,
+    },
     /// The announced snapshot has become the state.
     Installed,
     /// A snapshot was written, or could not be: its applied index, directory and bytes.

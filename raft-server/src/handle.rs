@@ -1,8 +1,9 @@
 //! [`Handle`]: a member as the layers above use it.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tenure_storage::Fault;
@@ -19,6 +20,9 @@ use crate::snapshot::{self, OutgoingSnapshot, SnapshotOffer};
 use crate::status::{Blockage, Leadership, Progress, Stall};
 use crate::transport::peers::Peers;
 use crate::transport::{FetchEnd, Local, Network, PeerMessage};
+
+/// Time after which a thread that waits for the member checks whether the member has stopped.
+const STOP_CHECK: Duration = Duration::from_millis(100);
 
 /// A running member. Cheap to clone. A handle may outlive its member, and then refuses everything.
 pub struct Handle<R> {
@@ -264,6 +268,62 @@ impl<R: Send + 'static> Handle<R> {
     pub fn verify_log(&self) -> Result<(), Fault> {
         let applied_index = self.shared.status.applied_index.load(Ordering::Acquire);
         self.shared.log.upgrade().map_or(Ok(()), |log| log.verify_through(applied_index))
+    }
+
+    /// Internal. Begins a new file of the log, unless no entry was appended since the last seal of
+    /// this run. Returns an index for [`Handle::purge_log`]: the older files hold no entry of the
+    /// log after it. That entry need not be committed. Blocks.
+    ///
+    /// # Errors
+    /// The member has stopped, the disk has no room for a file, or the disk fails. The caller may
+    /// try again later: a log that cannot go on stops the member at its next write.
+    #[doc(hidden)]
+    pub fn seal_log(&self) -> Result<u64, Fault> {
+        let log = self.shared.log.upgrade().filter(|_| !self.shared.stopping());
+        let log = log.ok_or_else(|| Fault::Engine("the member has stopped".to_owned()))?;
+
+        let sealed = log.store().seal()?;
+        Ok(sealed.unwrap_or_else(|| log.last_index()))
+    }
+
+    /// Internal. Truncates the log through an index that [`Handle::seal_log`] has returned, in this
+    /// run or an earlier one. A member that lacks that entry needs a snapshot afterwards. The
+    /// caller flushes the state first. Blocks.
+    ///
+    /// True: no file of the log has a byte of an entry from before that seal, except a `*.rotten`
+    /// file. False: the caller tries again later. The state does not have the index durably, a
+    /// snapshot is on its way, the disk is full, or the member is overloaded or stops.
+    ///
+    /// # Errors
+    /// The disk fails; see [`Handle::seal_log`].
+    #[doc(hidden)]
+    pub fn purge_log(&self, through: u64) -> Result<bool, Fault> {
+        if let Some(state) = self.shared.durable_probe.get().and_then(Weak::upgrade) {
+            state.publish_durable_index()?;
+        }
+        if !self.truncate_log(through) {
+            return Ok(false);
+        }
+
+        self.shared.log.upgrade().map_or(Ok(false), |log| log.store().purge())
+    }
+
+    /// Has the log truncated through this index, and waits for the disk. Returns whether it was.
+    fn truncate_log(&self, through: u64) -> bool {
+        let (done, truncated) = mpsc::channel();
+        if self.shared.events.try_send(NodeEvent::Truncate { through, done }).is_err() {
+            return false;
+        }
+
+        // A member that stops may leave the request in a queue.
+        while !self.shared.stopping() {
+            match truncated.recv_timeout(STOP_CHECK) {
+                Ok(()) => return true,
+                Err(RecvTimeoutError::Disconnected) => return false,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+        false
     }
 
     /// Returns the ids of the voters, ascending.

@@ -34,6 +34,12 @@
 //! [`Handle::read_barrier`] waits until everything acknowledged so far is applied here (`reads`).
 //! The caller then reads the state itself.
 //!
+//! # Deleted values
+//!
+//! The log's files keep the bytes of an entry long after the state has dropped them, and in a quiet
+//! group for ever. The layer above removes them with the internal calls `seal_log` and
+//! `purge_log` of the [`Handle`].
+//!
 //! # What must hold
 //!
 //! - A reply is sent only for an entry that is durable on a quorum and applied here.

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::Sender;
 
 use parking_lot::{Condvar, Mutex};
 use tenure_storage::Fault;
@@ -32,6 +33,8 @@ pub(crate) struct QueuedWrites {
     /// Number of the newest `Ready` contained in `write`; 0: none.
     ready_number: u64,
     truncate: Option<Position>,
+    /// Hear when `truncate` is durable. One for each thread that waits in a purge.
+    truncate_waiters: Vec<Sender<()>>,
     /// Written last: the note of a snapshot that is to be installed.
     install: Option<Install>,
     stopping: bool,
@@ -51,6 +54,14 @@ impl WriteQueue {
     /// call replaces this one.
     pub(crate) fn push_truncate(&self, through: Position) {
         self.state.lock().truncate = Some(through);
+        self.bell.notify_one();
+    }
+
+    /// Does the same as [`WriteQueue::push_truncate`], and tells `done` once that is durable.
+    pub(crate) fn push_truncate_and_tell(&self, through: Position, done: Sender<()>) {
+        let mut queued = self.state.lock();
+        queued.truncate = Some(through);
+        queued.truncate_waiters.push(done);
         self.bell.notify_one();
     }
 
@@ -151,6 +162,9 @@ pub(crate) fn carry_out(
     }
     if let Some(through) = work.truncate {
         log.store().truncate(through)?;
+        for done in work.truncate_waiters {
+            let _ = done.send(());
+        }
     }
     if let Some(install) = work.install {
         log.store().begin_install(install.at, &install.conf)?;

@@ -2,9 +2,10 @@
 //! status, and the way to stop.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock};
+use tenure_storage::Fault;
 use tokio::sync::watch;
 
 use crate::error::ProposeError;
@@ -28,6 +29,8 @@ pub(crate) struct Shared<R> {
     /// Weak, because a handle may outlive its member, whose files must be closed then.
     pub(crate) log: Weak<Log>,
     pub(crate) snapshotter: Weak<dyn Snapshotter>,
+    /// Set when the threads start.
+    pub(crate) durable_probe: OnceLock<Weak<dyn DurableProbe>>,
     pub(crate) queue: Mutex<ProposalQueue<R>>,
     pub(crate) waiting: Waiting<R>,
     pub(crate) reads: Arc<Reads<R>>,
@@ -43,6 +46,15 @@ pub(crate) struct Shared<R> {
     pub(crate) stopping: AtomicBool,
     pub(crate) faulted: AtomicBool,
     pub(crate) replies: Replies,
+}
+
+/// The state, as a handle asks it about flushes that this crate has not caused.
+pub(crate) trait DurableProbe: Send + Sync {
+    /// Brings the durable index in the status up to date. Waits for a batch that is being applied.
+    ///
+    /// # Errors
+    /// A fault of the state machine.
+    fn publish_durable_index(&self) -> Result<(), Fault>;
 }
 
 /// Replies, each with its channel.

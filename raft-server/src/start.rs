@@ -2,8 +2,8 @@
 
 use std::hash::{BuildHasher, Hasher};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -101,6 +101,7 @@ fn start_threads<S: StateMachine>(
 ) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
     let applier = Arc::new(Mutex::new(applier));
     node.applier = Some(Arc::clone(&applier) as Arc<dyn ApplyHere>);
+    node.shared.durable_probe.get_or_init(|| Arc::<Mutex<Applier<S>>>::downgrade(&applier));
     let (shared, writes, apply) = (Arc::clone(&node.shared), Arc::clone(&node.writes), Arc::clone(&node.apply));
     let log = Arc::clone(&node.log);
     let threads =
@@ -186,6 +187,7 @@ pub(crate) fn assemble<S: StateMachine>(
         outgoing: Arc::clone(&log.outgoing),
         log: Arc::downgrade(&log),
         snapshotter: Arc::downgrade(&snapshotter),
+        durable_probe: OnceLock::new(),
         waiting: Waiting::new(),
         reads: Arc::new(Reads {
             member_id: config.id,

@@ -8,8 +8,14 @@
 //! An entry stays where it was written until it is truncated. raft-engine can also move entries out
 //! of old files. That is meant for many groups that share files. Here it would read and write
 //! hundreds of megabytes while the log accepts nothing, and a concurrent read might fail. So only
-//! files that hold nothing any more are released ([`EngineLog::purge`]). Each truncation writes the
-//! records anew, so that they do not hold old files back.
+//! files that hold nothing any more are released ([`EngineLog::release_files`]). Each truncation
+//! writes the records anew, so that they do not hold old files back.
+//!
+//! A released file keeps its bytes, and the newest file is never released. So deleted values leave
+//! the directory in three steps. A *seal* begins a new file. A truncation through the seal's index
+//! releases all older files. A *purge* removes those ([`leftovers`]), and then begins another file.
+//! That cuts the newest one at its end, behind which a reused file has its old entries. No step
+//! stores anything about itself, so a restart may come between any two.
 //!
 //! Recovery: a batch that a crash cut off ends the newest file, and recovery removes it. A broken
 //! batch anywhere else is a [`Fault`]. raft-engine cannot tell a torn tail from bit rot in the
@@ -30,6 +36,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -40,6 +47,7 @@ use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, R
 use tenure_storage::{Fault, FaultKind, LostPart};
 
 use super::guarded_file::Syncs;
+use super::leftovers::{self, FirstInUse};
 use super::prefilled_files::FilledFiles;
 use super::store::{Appended, LogStore, LogWrite, Recovered, hard_state_after, verify_entries};
 use super::synced_mark::{Mark, MarkFile};
@@ -64,6 +72,9 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// See the module's essay.
 pub struct EngineLog {
     engine: Engine<FilledFiles>,
+    files: Arc<FilledFiles>,
+    /// True if no entry was appended since a seal of this run. Changes while the batch is held.
+    is_sealed: AtomicBool,
     /// raft-engine takes every sync for a success, so each write asks here.
     syncs: Syncs,
     /// Every write uses this batch, so there is one write at a time. It keeps its buffer.
@@ -129,7 +140,8 @@ impl EngineLog {
         let kept = files.uncut.get().cloned();
         syncs.check()?;
         let mark = Mutex::new(MarkFile::open(Path::new(dir))?);
-        Ok(EngineLog { engine, syncs, batch: Mutex::new(LogBatch::default()), mark, kept })
+        let batch = Mutex::new(LogBatch::default());
+        Ok(EngineLog { engine, files, is_sealed: AtomicBool::new(false), syncs, batch, mark, kept })
     }
 
     /// Opens the log in `dir`, as a start does, and reads all its entries.
@@ -191,7 +203,7 @@ impl EngineLog {
     ///
     /// The caller holds the batch: raft-engine panics if two threads purge, and it does not know
     /// yet what a concurrent write has written.
-    fn purge(&self, _: &MutexGuard<'_, LogBatch>) {
+    fn release_files(&self, _: &MutexGuard<'_, LogBatch>) {
         let purge = self.engine.purge_manager();
         let (first, last) = self.engine.file_span(LogQueue::Rewrite);
         if first == last {
@@ -202,6 +214,32 @@ impl EngineLog {
             // moved to, but begins a new file.
             purge.must_purge_all_stale();
         }
+    }
+
+    /// Has raft-engine begin new files, which it does only in calls that panic where they fail. The
+    /// log takes no write after that: a file that was begun in part would make a torn tail of the
+    /// file before it look like damage.
+    fn begin_files(&self, _: &MutexGuard<'_, LogBatch>, begin: impl FnOnce()) -> Result<(), Fault> {
+        self.syncs.check()?;
+        if let Err(panicked) = tenure_tasks::catch("raft-log", begin) {
+            self.syncs.fail(format!("begin a file of the raft log: {}", panicked.message));
+        }
+        Ok(self.syncs.check()?)
+    }
+
+    /// Returns the index of the newest entry, or the truncated index if there is none.
+    fn last_index(&self, _: &MutexGuard<'_, LogBatch>) -> Result<u64, Fault> {
+        let truncated = self.record(TRUNCATED_KEY).ok_or_else(|| corrupt(TRUNCATED_KEY))?;
+        let (truncated, _) = take_position(&truncated, TRUNCATED_KEY)?;
+        Ok(self.engine.last_index(GROUP).unwrap_or(0).max(truncated.index))
+    }
+
+    /// The caller holds the batch, because raft-engine panics if a file is gone that it is about to
+    /// delete.
+    fn first_in_use(&self, _: &MutexGuard<'_, LogBatch>) -> FirstInUse {
+        let (appended, _) = self.engine.file_span(LogQueue::Append);
+        let (moved, _) = self.engine.file_span(LogQueue::Rewrite);
+        FirstInUse { appended, moved }
     }
 
     /// Purges as raft-engine does by itself, which moves entries.
@@ -303,6 +341,7 @@ impl LogStore for EngineLog {
         }
         if let Some(first) = write.entries.first() {
             self.mark.lock().lower(first.index - 1)?;
+            self.is_sealed.store(false, Ordering::Relaxed);
         }
         let appended = self.write(&mut batch)?;
         self.say(write.entries.last().map(|last| last.index), write.hard_state.as_ref())?;
@@ -327,7 +366,7 @@ impl LogStore for EngineLog {
         // Synced, because files are deleted next: without the record of the reason, the log would
         // look corrupt.
         self.write(&mut batch)?;
-        self.purge(&batch);
+        self.release_files(&batch);
         Ok(())
     }
 
@@ -360,12 +399,51 @@ impl LogStore for EngineLog {
         self.mark.lock().lower(at.index)?;
         self.write(&mut batch)?;
         self.say(Some(at.index), Some(&hard_state))?;
-        self.purge(&batch);
+        self.release_files(&batch);
         Ok(())
     }
 
     fn disk_bytes(&self) -> u64 {
         self.engine.get_used_size() as u64
+    }
+
+    fn seal(&self) -> Result<Option<u64>, Fault> {
+        // Before the batch is taken, so that no append waits for the filling.
+        let has_spare = self.files.prepare_spare();
+
+        let batch = self.batch.lock();
+        if !self.is_sealed.load(Ordering::Relaxed) {
+            if !has_spare && !self.files.has_room() {
+                let text = "the disk has no room for a new file of the raft log";
+                return Err(std::io::Error::new(std::io::ErrorKind::StorageFull, text).into());
+            }
+
+            // This ends after its first step, before it moves any entry.
+            self.begin_files(&batch, || self.engine.purge_manager().must_rewrite_append_queue(None, Some(1)))?;
+            self.is_sealed.store(true, Ordering::Relaxed);
+        }
+        self.last_index(&batch).map(Some)
+    }
+
+    fn purge(&self) -> Result<bool, Fault> {
+        // First, because it makes room, and because the next file must not be one of these.
+        let dir = Path::new(self.engine.path());
+        let first = self.first_in_use(&self.batch.lock());
+        leftovers::remove_all(dir, first, &self.syncs)?;
+
+        self.files.prepare_spare();
+        let batch = self.batch.lock();
+        if !self.files.has_room() {
+            return Ok(false);
+        }
+
+        // This also replaces the file to which an earlier release has moved entries.
+        self.begin_files(&batch, || self.engine.purge_manager().must_purge_all_stale())?;
+        drop(batch);
+
+        // raft-engine does not sync the directory after it has deleted a file. Any name in it does.
+        tenure_durable::sync_name(&dir.join("any"))?;
+        Ok(true)
     }
 }
 

@@ -20,7 +20,8 @@ use raft_engine::env::{Handle, WriteExt};
 use tenure_storage::{FaultCause, FaultKind};
 
 /// The first failed sync of any file of one log. A later sync proves nothing, because the system
-/// may have dropped the pages that it could not write.
+/// may have dropped the pages that it could not write. A new file that was begun only in part
+/// counts as such a failure too.
 #[derive(Clone, Default)]
 pub(super) struct Syncs(Arc<OnceLock<String>>);
 
@@ -28,6 +29,11 @@ impl Syncs {
     /// Checks that all syncs so far have succeeded.
     pub(super) fn check(&self) -> io::Result<()> {
         self.0.get().map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
+    }
+
+    /// Records a failure after which no file may change.
+    pub(super) fn fail(&self, failure: String) {
+        let _ = self.0.set(failure);
     }
 }
 
@@ -110,7 +116,7 @@ impl Handle for GuardedFile {
         }
 
         if let Err(error) = self.file.sync_data() {
-            let _ = self.syncs.0.set(self.failed("fdatasync", &error).to_string());
+            self.syncs.fail(self.failed("fdatasync", &error).to_string());
         }
         Ok(())
     }

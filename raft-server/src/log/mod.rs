@@ -12,7 +12,9 @@
 //! 2. The log thread writes and syncs it, and reports that with [`Log::mark_persisted`]. From then
 //!    on it may leave the tail, oldest first, when the tail is over its limit.
 //! 3. Once the state has it durably, [`Log::hide_through`] hides it from all readers, and
-//!    [`LogStore::truncate`] removes it from the disk.
+//!    [`LogStore::truncate`] removes it from the store.
+//! 4. Its bytes stay in a file until that file is used again, or until [`LogStore::seal`] and
+//!    [`LogStore::purge`] remove them.
 //!
 //! What must hold:
 //!
@@ -29,6 +31,7 @@
 
 mod engine;
 mod guarded_file;
+mod leftovers;
 mod memory;
 mod prefilled_files;
 mod store;

@@ -12,6 +12,9 @@
 //! sleeps. When raft-engine needs a file for entries and has no emptied one, it gets the spare,
 //! renamed, and the thread fills the next. A log without any file waits for its first.
 //!
+//! The spare also stands in for an emptied file that a purge has removed, and for one that is short
+//! because it was ended early.
+//!
 //! What must hold: a file with the name [`SPARE`] is filled and synced, since it is filled under
 //! another name. The content of a spare has no meaning for raft-engine, which writes a header first
 //! and takes zeros for the end, as after a crash.
@@ -28,6 +31,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Permission};
 
 use super::guarded_file::{FileCursor, GuardedFile, Syncs, Uncut};
@@ -47,11 +51,17 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// log").
 const BLOCK_BYTES: usize = 4 << 10;
 
+/// Free bytes below which no file is begun without need. Its header and its name take a few blocks.
+const ROOM_BYTES_MIN: u64 = 256 << 10;
+
 /// raft-engine's file system. See the module's essay.
 pub(super) struct FilledFiles {
     pub(super) syncs: Syncs,
     pub(super) uncut: Uncut,
     spare: PathBuf,
+    file_bytes: u64,
+    /// Held while a spare is filled.
+    filler: Arc<Mutex<Filler>>,
     /// Requests the next spare. Dropped to end the thread.
     wanted: Option<SyncSender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -75,16 +85,31 @@ impl FilledFiles {
         }
         let spare = filler.spare.clone();
         let (wanted, asked) = sync_channel(1);
-        let thread = tenure_tasks::spawn_thread("log-spare", move || filler.run(&asked))?;
+        let filler = Arc::new(Mutex::new(filler));
+        let of_thread = Arc::clone(&filler);
+        let thread = tenure_tasks::spawn_thread("log-spare", move || Filler::run(&of_thread, &asked))?;
         let files = FilledFiles {
             syncs: Syncs::default(),
             uncut: Uncut::default(),
             spare,
+            file_bytes,
+            filler,
             wanted: Some(wanted),
             thread: Some(thread),
         };
         files.want();
         Ok(files)
+    }
+
+    /// Fills a spare on this thread, if there is none. Returns whether there is one now.
+    pub(super) fn prepare_spare(&self) -> bool {
+        self.filler.lock().fill_and_say(&|| false);
+        self.spare.exists()
+    }
+
+    /// Returns whether the disk has room to begin a file that is not filled.
+    pub(super) fn has_room(&self) -> bool {
+        has_room_beside(&self.spare, ROOM_BYTES_MIN)
     }
 
     /// Has the next spare filled, if there is none. Never waits: a pending request is enough.
@@ -102,6 +127,12 @@ impl Drop for FilledFiles {
             let _ = thread.join();
         }
     }
+}
+
+/// Returns whether the disk of this file has so many bytes free. One that does not say has them.
+fn has_room_beside(file: &Path, bytes: u64) -> bool {
+    let Some(Ok(disk)) = file.parent().map(rustix::fs::statvfs) else { return true };
+    disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes
 }
 
 fn has_entries(dir: &Path) -> io::Result<bool> {
@@ -124,9 +155,9 @@ struct Filler {
 }
 
 impl Filler {
-    fn run(&self, asked: &Receiver<()>) {
+    fn run(filler: &Mutex<Filler>, asked: &Receiver<()>) {
         while asked.recv().is_ok() {
-            self.fill_and_say(&|| asked.try_recv() == Err(TryRecvError::Disconnected));
+            filler.lock().fill_and_say(&|| asked.try_recv() == Err(TryRecvError::Disconnected));
         }
     }
 
@@ -143,6 +174,11 @@ impl Filler {
         if tenure_durable::is_throwaway(&self.spare) || self.spare.try_exists()? {
             return Ok(());
         }
+        // Writes that cannot wait need the last bytes of the disk more.
+        if !has_room_beside(&self.spare, self.file_bytes + ROOM_BYTES_MIN) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
         let zeros = vec![0; usize::try_from(PIECE_BYTES).expect("a piece is small")];
         let mut file = File::create(&self.new)?;
         let mut left = self.file_bytes;
@@ -196,6 +232,24 @@ impl FileSystem for FilledFiles {
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
         self.syncs.check()?;
         fs::rename(from, to)
+    }
+
+    fn reuse<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
+        let (from, to) = (from.as_ref(), to.as_ref());
+        // raft-engine also renames its emptied files when it closes, and needs no new one then.
+        let is_needed = is_of_entries(to);
+
+        let is_short = fs::metadata(from).is_ok_and(|file| file.len() < self.file_bytes);
+        if is_needed && is_short && self.spare.exists() {
+            // If the file stays, it serves as well, only slower.
+            let _ = self.delete(from);
+        }
+
+        match self.rename(from, to) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Err(_) if is_needed => self.create(to).map(drop),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {

@@ -122,6 +122,28 @@ pub trait LogStore: Send + Sync + 'static {
     /// Returns the approximate size of all files on disk, in bytes. Slow: for restarts and status
     /// only.
     fn disk_bytes(&self) -> u64;
+
+    /// Internal. Begins a new file, and returns the index of the newest entry before it. Durable on
+    /// return. Any thread may call this. `None`, the default, is for a store without files.
+    ///
+    /// # Errors
+    /// A [`Fault`]. If the store cannot go on after it, its next write fails too.
+    #[doc(hidden)]
+    fn seal(&self) -> Result<Option<u64>, Fault> {
+        Ok(None)
+    }
+
+    /// Internal. Removes every byte from before a seal. The caller has had [`LogStore::truncate`]
+    /// called after that seal, through its index or further. Durable on return. Any thread may call
+    /// this. Returns false if the disk has no room for it. The default is for a store without
+    /// files.
+    ///
+    /// # Errors
+    /// Same as [`LogStore::seal`].
+    #[doc(hidden)]
+    fn purge(&self) -> Result<bool, Fault> {
+        Ok(true)
+    }
 }
 
 /// Returns the hard state of a log that begins after a snapshot. No vote is forgotten, and

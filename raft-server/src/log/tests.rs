@@ -13,6 +13,7 @@ use tenure_storage::Fault;
 
 use super::*;
 use crate::position::{Conf, Position};
+use crate::tests::files_with;
 
 const FLUSH_BYTES: u64 = 256 << 10;
 
@@ -58,6 +59,8 @@ enum Step {
     Install(u64),
     /// Moves entries and records, as earlier releases did.
     Move,
+    Seal,
+    Purge,
     Reopen,
 }
 
@@ -68,6 +71,8 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0u64..=100).prop_map(Step::Truncate),
         1 => (1u64..4).prop_map(Step::Install),
         1 => Just(Step::Move),
+        1 => Just(Step::Seal),
+        1 => Just(Step::Purge),
         1 => Just(Step::Reopen),
     ]
 }
@@ -123,6 +128,8 @@ fn mirror(steps: Vec<Step>) {
                 }
             }
             Step::Move => engine.move_entries_for_test(),
+            Step::Seal => assert_eq!(engine.seal().unwrap(), Some(last)),
+            Step::Purge => assert!(engine.purge().unwrap()),
             Step::Reopen => {
                 drop(engine);
                 engine = EngineLog::open(dir.path(), FLUSH_BYTES).unwrap();
@@ -320,6 +327,170 @@ fn what_a_truncation_leaves_stays_where_it_is() {
         let moved_bytes: u64 = moved.map(|file| file.metadata().unwrap().len()).sum();
         assert!(moved_bytes < 4_000, "{moved_bytes} bytes of entries of {entry_bytes} were moved");
     }
+}
+
+const SECRET: &[u8] = b"a deleted secret";
+
+/// Appends entries of 8,000 bytes that repeat [`SECRET`]. Eight or nine fill a file.
+fn append_secrets(log: &EngineLog, indexes: std::ops::Range<u64>) {
+    for index in indexes {
+        let entry = Entry { data: SECRET.repeat(500).into(), ..entry(index, 2, 0) };
+        log.append(&write_of(vec![entry], index)).unwrap();
+    }
+}
+
+/// Returns a log with secrets up to entry 40, in files that are in use or wait for reuse.
+fn with_secrets(dir: &Path) -> EngineLog {
+    let log = EngineLog::open(dir, FLUSH_BYTES).unwrap();
+    bootstrap(&log);
+    append_secrets(&log, 2..41);
+    log.truncate(Position { index: 35, term: 2 }).unwrap();
+    log
+}
+
+fn purge_through(log: &EngineLog, index: u64) {
+    log.truncate(Position { index, term: 2 }).unwrap();
+    assert!(log.purge().unwrap());
+}
+
+/// Returns a copy of a log's directory, as a kill would leave it.
+fn killed(dir: &Path) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    for file in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        if !file.file_name().to_string_lossy().starts_with("spare") {
+            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        }
+    }
+    copy
+}
+
+#[test]
+fn a_purge_leaves_no_byte_from_before_the_seal() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = with_secrets(dir.path());
+    assert_eq!(log.seal().unwrap(), Some(40));
+    let later = vec![entry(41, 2, 100)];
+    log.append(&write_of(later.clone(), 41)).unwrap();
+
+    log.truncate(Position { index: 40, term: 2 }).unwrap();
+    let marked = files_with(dir.path(), SECRET);
+    assert!(marked.len() > 2, "emptied files wait for reuse: {marked:?}");
+    assert!(marked.iter().any(|name| dir.path().join(name) == newest_file(dir.path())), "the newest is reused");
+
+    let emptied = fs::File::open(dir.path().join(marked.iter().min().unwrap())).unwrap();
+    assert!(log.purge().unwrap());
+    assert_eq!(files_with(dir.path(), SECRET), [""; 0]);
+    assert_eq!(emptied.metadata().unwrap().len(), 0, "a file that is still open keeps no blocks");
+    assert_eq!(all_entries(&log), later);
+
+    drop(log);
+    assert_eq!(all_entries(&EngineLog::open(dir.path(), FLUSH_BYTES).unwrap()), later);
+}
+
+// A power cut may keep the removal of any emptied file, and lose those of the others.
+#[test]
+fn a_purge_that_a_crash_cut_off_is_finished_in_the_next_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = with_secrets(dir.path());
+    log.seal().unwrap();
+    let later = vec![entry(41, 2, 100)];
+    log.append(&write_of(later.clone(), 41)).unwrap();
+    log.truncate(Position { index: 40, term: 2 }).unwrap();
+
+    let mut emptied = files_with(dir.path(), SECRET);
+    emptied.retain(|name| dir.path().join(name) != newest_file(dir.path()));
+    for removed in 0..1 << emptied.len() {
+        let copy = killed(dir.path());
+        for (_, name) in emptied.iter().enumerate().filter(|(at, _)| (removed >> at) & 1 == 1) {
+            fs::remove_file(copy.path().join(name)).unwrap();
+        }
+
+        let log = EngineLog::open(copy.path(), FLUSH_BYTES).unwrap();
+        assert_eq!(all_entries(&log), later);
+        purge_through(&log, 40);
+        assert_eq!(files_with(copy.path(), SECRET), [""; 0], "{removed:b}");
+        assert_eq!(all_entries(&EngineLog::open(killed(copy.path()).path(), FLUSH_BYTES).unwrap()), later);
+    }
+}
+
+#[test]
+fn a_purge_removes_moved_entries_and_copies_but_no_evidence() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = with_secrets(dir.path());
+    log.move_entries_for_test();
+    assert!(files_with(dir.path(), SECRET).iter().any(|name| name.ends_with(".rewrite")));
+    for kind in ["uncut", "raftlog.reserved", "rotten"] {
+        fs::write(dir.path().join(format!("0000000000000001.{kind}")), SECRET).unwrap();
+    }
+
+    log.seal().unwrap();
+    purge_through(&log, 40);
+    assert_eq!(files_with(dir.path(), SECRET), ["0000000000000001.rotten"]);
+}
+
+#[test]
+fn a_seal_begins_a_file_only_after_an_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = with_secrets(dir.path());
+    let seal = || (log.seal().unwrap(), newest_file(dir.path()));
+    let first = seal();
+    assert_eq!(seal(), first);
+
+    append_secrets(&log, 41..42);
+    let (index, file) = seal();
+    assert!(index == Some(41) && file > first.1);
+}
+
+// raft-engine asks for emptied files that the purge has removed, and for those that it has cut.
+#[test]
+fn files_are_filled_after_a_purge() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = with_secrets(dir.path());
+    let newest_bytes = || fs::metadata(newest_file(dir.path())).unwrap().len();
+    log.seal().unwrap();
+    purge_through(&log, 40);
+    assert!(newest_bytes() >= 64 << 10);
+
+    for index in 41..60 {
+        append_secrets(&log, index..index + 1);
+        log.seal().unwrap();
+        assert!(newest_bytes() >= 64 << 10, "after entry {index}");
+        log.truncate(Position { index, term: 2 }).unwrap();
+    }
+}
+
+#[test]
+fn appends_go_on_during_purges() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = with_secrets(dir.path());
+    std::thread::scope(|threads| {
+        let writer = threads.spawn(|| {
+            for index in 41..400 {
+                append_secrets(&log, index..index + 1);
+                if index % 30 == 0 {
+                    log.truncate(Position { index: index - 1, term: 2 }).unwrap();
+                }
+            }
+        });
+        while !writer.is_finished() {
+            assert!(log.purge().unwrap());
+        }
+    });
+
+    let entries = all_entries(&EngineLog::open(killed(dir.path()).path(), FLUSH_BYTES).unwrap());
+    assert!(entries.iter().map(|entry| entry.index).eq(390..400));
+}
+
+#[test]
+fn a_log_whose_seal_failed_takes_no_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = EngineLog::open(dir.path(), FLUSH_BYTES).unwrap();
+    bootstrap(&log);
+    // No file can have this name.
+    fs::create_dir(dir.path().join("0000000000000002.raftlog")).unwrap();
+
+    assert!(log.seal().is_err());
+    assert!(log.append(&write_of(vec![entry(2, 2, 40)], 2)).is_err());
 }
 
 #[test]

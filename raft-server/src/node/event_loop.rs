@@ -1,6 +1,7 @@
 //! The loop: takes events, and does what they make possible. See the essay of [`node`](super).
 
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use tenure_storage::Fault;
@@ -84,6 +85,10 @@ impl<R: Send + 'static> Node<R> {
             NodeEvent::Durable => {
                 self.on_applied();
                 self.truncate()?;
+            }
+            NodeEvent::Truncate { through, done } => {
+                self.on_applied();
+                self.truncate_for_purge(through, done)?;
             }
             NodeEvent::Installed => self.on_installed(),
             NodeEvent::SnapshotMade(made) => self.on_snapshot_made(made)?,
@@ -183,6 +188,27 @@ impl<R: Send + 'static> Node<R> {
         if through > self.log.truncated().index {
             self.writes.push_truncate(self.log.hide_through(through)?);
         }
+        Ok(())
+    }
+
+    /// Truncates the log through this index, or not at all. Keeps nothing for members that lag.
+    fn truncate_for_purge(&mut self, through: u64, done: Sender<()>) -> Result<(), Fault> {
+        if self.snapshots.installing.is_some() {
+            return Ok(());
+        }
+
+        if through > self.log.truncated().index {
+            let durable = self.shared.status.durable_index.load(Ordering::Acquire);
+            let is_in_state = through <= durable.min(self.raw.raft.raft_log.applied);
+            let is_after_snapshot = self.log.outgoing.at().is_some_and(|(at, _)| at.index < through);
+            if !is_in_state || is_after_snapshot || self.snapshots.making {
+                return Ok(());
+            }
+            self.log.hide_through(through)?;
+        }
+
+        // Also if the log was that short before: its records may still hold a sealed file back.
+        self.writes.push_truncate_and_tell(self.log.truncated(), done);
         Ok(())
     }
 

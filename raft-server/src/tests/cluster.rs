@@ -484,3 +484,40 @@ async fn acknowledged_writes_survive_changes_of_leadership() {
         assert!(logs[0].contains(command), "{command:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn purged_members_replicate_restart_and_are_elected() {
+    let all = [1, 2, 3];
+    let mut cluster = Cluster::start().await;
+    let secret = Bytes::from_static(b"a deleted secret");
+    cluster.write(&all, &secret).await;
+
+    // The leader and the followers, each down to an empty log.
+    for id in all {
+        read_point(cluster.handle(id)).await;
+        let dir = log_dir(&cluster.dir.path().join(id.to_string()));
+        assert!(!files_with(&dir, &secret).is_empty());
+
+        let through = cluster.handle(id).seal_log().unwrap();
+        until(|| all.iter().all(|id| cluster.handle(*id).status().applied_index >= through)).await;
+        flush_aside(&cluster.probes[&id]);
+        assert!(cluster.handle(id).purge_log(through).unwrap());
+        assert_eq!(files_with(&dir, &secret), [""; 0]);
+    }
+
+    cluster.kill(1);
+    cluster.boot(1);
+    let mut written = vec![secret];
+    for (id, command) in all.into_iter().zip(numbered(0..3)) {
+        cluster.hand_over_to(id).await;
+        cluster.write(&all, &command).await;
+        written.push(command);
+    }
+
+    cluster.kill(2);
+    cluster.boot(2);
+    for id in all {
+        read_point(cluster.handle(id)).await;
+        assert_eq!(cluster.probes[&id].commands(), written);
+    }
+}

@@ -6,6 +6,7 @@
 mod catching_up;
 mod cluster;
 mod faults;
+mod purge;
 mod recovery;
 mod single;
 mod snapshots;
@@ -206,6 +207,20 @@ async fn read_point<R: Send + 'static>(handle: &Handle<R>) -> u64 {
         }
     })
     .await
+}
+
+/// Returns the names of the files in `dir` that contain these bytes.
+pub(crate) fn files_with(dir: &Path, mark: &[u8]) -> Vec<String> {
+    let has_mark = |content: Vec<u8>| content.windows(mark.len()).any(|bytes| bytes == mark);
+    let files = std::fs::read_dir(dir).unwrap().map(Result::unwrap);
+    // The spare may be renamed meanwhile.
+    let marked = files.filter(|file| std::fs::read(file.path()).is_ok_and(has_mark));
+    marked.map(|file| file.file_name().into_string().unwrap()).collect()
+}
+
+/// Flushes the state as the layer above does, of which the member hears nothing.
+fn flush_aside(probe: &Probe) {
+    probe.clone().flush().unwrap();
 }
 
 fn numbered(numbers: std::ops::Range<usize>) -> Vec<Bytes> {
