@@ -68,9 +68,9 @@ pub use crate::command::{ArrivalCommand, Command, Envelope, MembersCommand, Tena
 #[cfg(feature = "rocksdb")]
 #[doc(hidden)]
 pub use crate::engine::RocksLog;
-pub use crate::engine::{Engine, MemoryEngine};
 #[cfg(feature = "rocksdb")]
-pub use crate::engine::{RocksEngine, RocksOptions};
+pub use crate::engine::{Backlog, Pace, PurgeError, RocksEngine, RocksOptions};
+pub use crate::engine::{Engine, MemoryEngine};
 pub use crate::error::{ArrivalRefusal, Fault, MoveRefusal, ReadError, Refusal};
 #[doc(hidden)]
 pub use crate::fault_kind::{FaultCause, FaultKind, LostPart};

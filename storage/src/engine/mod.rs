@@ -21,6 +21,8 @@ mod removal;
 #[cfg(feature = "rocksdb")]
 mod rocks;
 #[cfg(feature = "rocksdb")]
+mod room;
+#[cfg(feature = "rocksdb")]
 mod worker;
 
 pub(crate) use self::batch::LARGE_VALUE_BYTES;
@@ -30,4 +32,4 @@ pub use self::memory::MemoryEngine;
 #[cfg(feature = "rocksdb")]
 pub(crate) use self::rocks::NewestVersion;
 #[cfg(feature = "rocksdb")]
-pub use self::rocks::{RocksEngine, RocksLog, RocksOptions};
+pub use self::rocks::{Backlog, Pace, PurgeError, RocksEngine, RocksLog, RocksOptions};

@@ -18,9 +18,8 @@
 //! has to be stored: after a crash, the number of a file's names still tells whether it may be
 //! truncated.
 //!
-//! Limit: the files that wait use at most half of the free disk space beyond the reserve
-//! ([`may_wait`]). Files beyond this limit are removed at once. If the disk is short of space, this
-//! applies to all files.
+//! Limit: the files that wait are work that can wait, in the disk's [budget](super::room). Files
+//! beyond this limit are removed at once. If the disk is short of space, this applies to all files.
 //!
 //! Left out: files that exist for less than a round, which are small. On a file system that has no
 //! second names, or does not count them, the thread ends.
@@ -33,12 +32,14 @@ use std::io;
 use std::os::unix::fs::{DirEntryExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tenure_tasks::Supervisor;
 
+use super::room::Budget;
 use super::worker::Worker;
 
 /// Directory of the second names, inside the engine's directory.
@@ -66,18 +67,41 @@ const BUSY_ROUND: Duration = Duration::from_millis(10);
 /// Time after a new file during which rounds are short.
 const BUSY: Duration = Duration::from_secs(1);
 
-/// Starts the thread for the files in `base`, and in those of its directories whose names begin
-/// with `prefix`. A caller that is about to create files asks the worker for an immediate round.
-/// The thread ends with the worker, even in the middle of a file. No file waits while the free disk
-/// space is at most `kept_free_bytes`.
-pub(super) fn start(
-    supervisor: &Supervisor,
-    base: &Path,
-    prefix: &'static str,
-    kept_free_bytes: Arc<AtomicU64>,
-) -> io::Result<Worker> {
-    let rounds = Rounds { base: base.to_path_buf(), prefix, kept_free_bytes };
-    Worker::start(supervisor, "removal", move |asked| rounds.run(asked))
+/// The thread. It ends when this is dropped, even in the middle of a file.
+pub(super) struct Remover {
+    rounds: Arc<Rounds>,
+    worker: Worker,
+}
+
+impl Remover {
+    /// Starts the thread for the files in `base`, and in those of its directories whose names begin
+    /// with `prefix`.
+    pub(super) fn start(
+        supervisor: &Supervisor,
+        base: &Path,
+        prefix: &'static str,
+        budget: Arc<Budget>,
+    ) -> io::Result<Self> {
+        let rounds = Arc::new(Rounds::new(base, prefix, budget));
+        let of_thread = Arc::clone(&rounds);
+        let worker = Worker::start(supervisor, "removal", move |asked| of_thread.run(asked))?;
+        Ok(Remover { rounds, worker })
+    }
+
+    /// Asks for an immediate round, because the caller is about to create files.
+    pub(super) fn ask(&self) {
+        self.worker.ask();
+    }
+
+    /// Removes all files that wait, because the caller needs their room now.
+    pub(super) fn release_all(&self) {
+        // The thread reports a round that fails.
+        let Ok(found) = self.rounds.round() else { return };
+        let _changing = self.rounds.changing.lock();
+        for path in found.dead {
+            let _ = fs::remove_file(path);
+        }
+    }
 }
 
 /// Speed of the release: a piece, then a pause.
@@ -103,7 +127,9 @@ impl Pace {
 struct Rounds {
     base: PathBuf,
     prefix: &'static str,
-    kept_free_bytes: Arc<AtomicU64>,
+    budget: Arc<Budget>,
+    /// Locked while a thread changes the directory [`REMOVED`].
+    changing: Mutex<()>,
 }
 
 /// Result of a round.
@@ -129,6 +155,10 @@ struct Listed {
 }
 
 impl Rounds {
+    fn new(base: &Path, prefix: &'static str, budget: Arc<Budget>) -> Self {
+        Rounds { base: base.to_path_buf(), prefix, budget, changing: Mutex::new(()) }
+    }
+
     fn run(&self, asked: &Receiver<()>) {
         let busy_until = Cell::new(Instant::now());
         // Returns false when the thread has to end.
@@ -169,9 +199,11 @@ impl Rounds {
             while from.elapsed() < length() {
                 let Some(file) = next else { break };
                 // A file that cannot be truncated is found again in the next round.
+                let changing = self.changing.lock();
                 if cut(file, pace.piece_bytes).unwrap_or(true) {
                     next = files.next();
                 }
+                drop(changing);
                 if !wait(pace.pause) {
                     return;
                 }
@@ -181,11 +213,13 @@ impl Rounds {
 
     /// Gives second names to new files, and finds the files to be released.
     fn round(&self) -> io::Result<Found> {
+        let _changing = self.changing.lock();
         let removed = self.base.join(REMOVED);
         let live = self.files()?;
         let live_inodes = live.values().map(|file| file.inode).collect::<BTreeSet<_>>();
         let mut named = BTreeSet::new();
         let mut dead = Vec::new();
+        let mut pinned_bytes = 0;
         match fs::read_dir(&removed) {
             Ok(entries) => {
                 for entry in entries {
@@ -200,6 +234,8 @@ impl Rounds {
                         let metadata = entry.metadata()?;
                         if metadata.nlink() == 1 {
                             dead.push((metadata.mtime(), metadata.len(), entry.path()));
+                        } else {
+                            pinned_bytes += metadata.len();
                         }
                     }
                 }
@@ -207,6 +243,7 @@ impl Rounds {
             Err(error) if error.kind() == io::ErrorKind::NotFound => fs::create_dir_all(&removed)?,
             Err(error) => return Err(error),
         }
+        self.budget.pinned_bytes.store(pinned_bytes, Ordering::Relaxed);
         let mut has_new = false;
         for (name, file) in live.iter().filter(|(_, file)| !named.contains(&file.inode)) {
             name_again(&file.path, &removed.join(name))?;
@@ -214,16 +251,18 @@ impl Rounds {
         }
         dead.sort();
         let mut waiting = dead.iter().map(|(_, bytes, _)| bytes).sum::<u64>();
-        let kept_free = self.kept_free_bytes.load(Ordering::Relaxed);
-        let mut free = if dead.is_empty() { 0 } else { free_bytes(&removed)? };
+        if dead.is_empty() {
+            return Ok(Found { has_new, ..Found::default() });
+        }
+        let mut room = self.budget.room(0);
         let mut paths = Vec::new();
         for (_, bytes, path) in dead {
-            if may_wait(waiting, free, kept_free) {
+            if room.may_hold(waiting + pinned_bytes) {
                 paths.push(path);
             } else {
                 fs::remove_file(&path)?;
                 waiting -= bytes;
-                free += bytes;
+                room.free_bytes += bytes;
             }
         }
         Ok(Found { has_new, dead: paths, pace: Pace::of(waiting) })
@@ -259,16 +298,6 @@ impl Rounds {
         }
         Ok(files)
     }
-}
-
-/// Returns true if `waiting_bytes` may wait while the disk has `free_bytes`.
-fn may_wait(waiting_bytes: u64, free_bytes: u64, kept_free_bytes: u64) -> bool {
-    waiting_bytes <= free_bytes.saturating_sub(kept_free_bytes) / 2
-}
-
-pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(dir)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// Returns true for the large files, which the engine writes only once.
@@ -326,7 +355,7 @@ mod tests {
             let entries = fs::read_dir(&removed).unwrap().map(Result::unwrap);
             entries.map(|entry| (entry.file_name(), entry.metadata().unwrap().len())).collect::<BTreeMap<_, _>>()
         };
-        let rounds = || Rounds { base: base.to_path_buf(), prefix: "db-", kept_free_bytes: Arc::default() };
+        let rounds = || Rounds::new(base, "db-", Arc::new(Budget::new(base)));
         let found = |has_new, dead: &[&str], bytes| Found {
             has_new,
             dead: dead.iter().map(|name| removed.join(name)).collect(),
@@ -342,6 +371,7 @@ mod tests {
         fs::remove_file(&tables[0]).unwrap();
         fs::remove_file(&tables[1]).unwrap();
         assert_eq!(first.round().unwrap(), found(false, &["1.sst"], 3 << 20));
+        assert_eq!(first.budget.pinned_bytes.load(Ordering::Relaxed), 3 << 20);
         assert!(!cut(&removed.join("1.sst"), PIECE_BYTES).unwrap());
         assert_eq!(sizes()[&OsString::from("1.sst")], 2 << 20);
 
@@ -363,22 +393,15 @@ mod tests {
     #[test]
     fn nothing_waits_on_a_disk_that_is_short() {
         let dir = tempfile::tempdir().unwrap();
-        let kept_free_bytes = Arc::new(AtomicU64::new(0));
-        let rounds =
-            Rounds { base: dir.path().to_path_buf(), prefix: "db-", kept_free_bytes: Arc::clone(&kept_free_bytes) };
+        let budget = Arc::new(Budget::new(dir.path()));
+        let rounds = Rounds::new(dir.path(), "db-", Arc::clone(&budget));
         let removed = dir.path().join(REMOVED);
         fs::create_dir(&removed).unwrap();
         fs::write(removed.join("1.sst"), "was removed").unwrap();
         assert_eq!(rounds.round().unwrap().dead, [removed.join("1.sst")]);
-        kept_free_bytes.store(u64::MAX, Ordering::Relaxed);
+        budget.reserve_bytes.store(u64::MAX, Ordering::Relaxed);
         assert!(rounds.round().unwrap().dead.is_empty());
         assert_eq!(fs::read_dir(&removed).unwrap().count(), 0);
-
-        for (waiting, free, kept_free, may) in
-            [(0, 0, 0, true), (1, 200, 200, false), (50, 300, 200, true), (51, 300, 200, false), (1, 100, 200, false)]
-        {
-            assert_eq!(may_wait(waiting, free, kept_free), may, "{waiting} of {free} beyond {kept_free}");
-        }
     }
 
     /// Small amounts are released slowly, so that they disturb nothing. Large amounts must not
@@ -404,7 +427,8 @@ mod tests {
     #[test]
     fn removed_files_go() {
         let dir = tempfile::tempdir().unwrap();
-        let remover = start(&Supervisor::default(), dir.path(), "db-", Arc::default()).unwrap();
+        let remover =
+            Remover::start(&Supervisor::default(), dir.path(), "db-", Arc::new(Budget::new(dir.path()))).unwrap();
         for name in ["1.sst", "2.blob"] {
             let file = dir.path().join(name);
             fs::write(&file, vec![7; 5 << 20]).unwrap();

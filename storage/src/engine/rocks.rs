@@ -13,56 +13,61 @@ mod blobs;
 mod collector;
 mod cursor;
 mod database;
+mod deaths;
 mod directory;
 mod exit;
+mod levels;
+mod merge;
 mod native;
 mod newest;
 mod options;
 mod pacing;
+mod pass;
+mod price;
+mod relocate;
 mod rewrite;
 mod sweep;
+mod swept;
 mod throttle;
+mod upkeep;
 mod verify;
 
-use std::collections::BTreeSet;
-use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{
-    BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Options, Range, ReadOptions, ReadTier, Snapshot,
-    WriteBatch, WriteOptions,
-};
+use rocksdb::{DB, DBCompressionType, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions};
 use self_cell::self_cell;
 use tenure_tasks::Supervisor;
 
-use self::blobs::BlobFile;
-use self::collector::{Collected, Collector, drop_all_garbage};
+use self::collector::Collector;
 use self::cursor::RocksCursor;
-use self::database::{Database, fault, handle_in, open_database};
+use self::database::{Database, fault, handle_in, is_shutdown};
+use self::deaths::Dead;
 use self::directory::{ACTIVE, NAME_PREFIX, active_name, remove_others};
 pub(crate) use self::newest::NewestVersion;
 pub use self::options::RocksOptions;
-use self::options::{database_options, memtable_bytes};
+use self::options::database_options;
 use self::pacing::Pacer;
-use self::rewrite::{PieceSize, RangePiece};
-use self::sweep::{Sweeper, Swept};
-use self::throttle::{FILES_OF_BULK, Throttle};
+use self::pass::Pass;
+pub use self::pass::{Pace, PurgeError};
+use self::sweep::Sweeper;
+use self::throttle::Throttle;
+use self::upkeep::Upkeep;
 use self::verify::{QUICKLY, SLOWLY, open_copy, verify};
-use super::batch::{Batch, Family};
+use super::batch::{Batch, Family, Removed};
 use super::interface::{Engine, IsRight, Pacing, Reader, Writers};
-use super::removal;
+use super::removal::Remover;
+use super::room::{self, Budget};
 use super::worker::Worker;
 use crate::error::Fault;
 
 /// A RocksDB database. See the module's essay.
 pub struct RocksEngine {
-    current: Arc<ArcSwap<Database>>,
+    upkeep: Arc<Upkeep>,
     base: PathBuf,
     options: RocksOptions,
     /// The memory of each database's [`NewestVersions`].
@@ -70,8 +75,6 @@ pub struct RocksEngine {
     no_wal: WriteOptions,
     /// Options of reads without a view.
     latest: ReadOptions,
-    /// True if long-running work has to end.
-    is_stopped: AtomicBool,
     /// Bytes in cleared ranges that were not worth a rewrite, since the last flush that was started
     /// for them.
     left_bytes: AtomicU64,
@@ -79,30 +82,46 @@ pub struct RocksEngine {
     pacer: Pacer,
     sweeper: Sweeper,
     collector: Collector,
-    tended: TendedDatabase,
-    /// Calls of [`Engine::compact`] that have left garbage in blob files.
+    /// Calls of [`Engine::compact`] that have left deleted data.
     failed_collections: AtomicU64,
     /// Worker that flushes on request.
     flusher: Worker,
-    /// Worker that is asked for a round before files are created.
-    remover: Arc<Worker>,
-    kept_free_bytes: Arc<AtomicU64>,
     supervisor: Supervisor,
 }
 
-/// RocksDB's error text for work that was interrupted by the end of all background work.
-const STOPPED: &str = "Shutdown in progress";
+/// Internal. What an engine has yet to do, and what that needs of the disk.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    /// The most that deleted values may take on the disk.
+    pub dead_bytes: u64,
+    /// RocksDB's estimate of what its compactions must rewrite to catch up.
+    pub compaction_bytes: u64,
+    /// In the family that has the most.
+    pub level0_files: u64,
+    /// Writes in memory, which a flush is going to put on the disk.
+    pub unflushed_bytes: u64,
+    /// Replaced files that only a raft snapshot or a check still has.
+    pub pinned_bytes: u64,
+    /// The part of the disk's reserve that the engine's steps need.
+    pub steps_bytes: u64,
+    /// True if a full disk may still get room back by itself.
+    pub can_free: bool,
+}
 
-/// RocksDB's property with the bytes of a family's current blob files.
-const BLOB_BYTES: &CStr = c"rocksdb.live-blob-file-size";
+/// Less is not worth an early flush.
+const EARLY_FLUSH_BYTES_MIN: u64 = 2 << 20;
+
+/// RocksDB's words for a change of options that is in force, although it is in no file.
+const UNSAVED_OPTIONS: &str = "Unable to persist options";
 
 /// Time that a cleared range's files wait for earlier views, and interval at which the views are
 /// checked.
 const VIEWS_PATIENCE: Duration = Duration::from_secs(5);
 const VIEWS_LOOK: Duration = Duration::from_millis(10);
 
-/// A range with less data than this fraction of a file is not worth a rewrite. The engine's own
-/// compactions remove the data.
+/// A range with less data than this fraction of a file is not worth a rewrite of its own. The
+/// collector removes the data.
 const PART_OF_FILE: u64 = 4;
 
 /// Number of cleared ranges after which a flush is started, however small they are, because readers
@@ -148,40 +167,28 @@ impl RocksEngine {
         tenure_durable::create_directories(dir, tenure_durable::USUAL_DIRECTORY)?;
         let name = active_name(dir)?;
         remove_others(dir, Some(&name), None)?;
-        let db = open_database(&dir.join(&name), options)?;
+        let budget = Arc::new(Budget::new(dir));
+        let database = Database::open(dir, name, options, newest_bytes, &budget)?;
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
-        let database = Database::new(db, name, newest_bytes);
-        let current = Arc::new(ArcSwap::from_pointee(database));
-        let kept_free_bytes = Arc::<AtomicU64>::default();
         let supervisor = Supervisor::default();
-        let remover = Arc::new(removal::start(&supervisor, dir, NAME_PREFIX, Arc::clone(&kept_free_bytes))?);
-        let paced = Arc::clone(&current);
-        let tended = TendedDatabase {
-            current: Arc::clone(&current),
-            base: dir.to_path_buf(),
-            remover: Arc::clone(&remover),
-            kept_free_bytes: Arc::clone(&kept_free_bytes),
-            memtable_bytes: memtable_bytes(options.write_buffer_bytes) as u64,
-        };
+        let remover = Remover::start(&supervisor, dir, NAME_PREFIX, Arc::clone(&budget))?;
+        let upkeep = Arc::new(Upkeep::new(database, budget, remover, options.write_buffer_bytes));
+        let paced = Arc::clone(&upkeep);
         Ok(RocksEngine {
-            pacer: Pacer::start(&supervisor, move || paced.load().level0_files())?,
-            sweeper: Sweeper::start(&supervisor, tended.clone())?,
-            collector: Collector::start(&supervisor, tended.clone())?,
-            tended,
+            pacer: Pacer::start(&supervisor, move || paced.current.load().level0_files())?,
+            sweeper: Sweeper::start(&supervisor, Arc::clone(&upkeep))?,
+            collector: Collector::start(&supervisor, Arc::clone(&upkeep))?,
             failed_collections: AtomicU64::new(0),
-            flusher: start_flusher(&supervisor, Arc::clone(&current), Arc::clone(&remover))?,
-            current,
+            flusher: start_flusher(&supervisor, Arc::clone(&upkeep))?,
+            upkeep,
             base: dir.to_path_buf(),
             options: options.clone(),
             newest_bytes,
             no_wal,
             latest: ReadOptions::default(),
-            is_stopped: AtomicBool::new(false),
             left_bytes: AtomicU64::new(0),
             throttle: Throttle::default(),
-            remover,
-            kept_free_bytes,
             supervisor,
         })
     }
@@ -208,10 +215,73 @@ impl RocksEngine {
         verify(dir, SLOWLY)
     }
 
-    /// Sets how much of the disk must stay free. The space of removed files is released slowly only
-    /// while more is free. Default 0.
+    /// Sets how much of the disk must stay free for the engine's own work. The nearer the disk
+    /// comes to that, the sooner dead values and removed files are released. Default 0.
     pub fn keep_free(&self, bytes: u64) {
-        self.kept_free_bytes.store(bytes, Ordering::Relaxed);
+        self.upkeep.budget.reserve_bytes.store(bytes, Ordering::Relaxed);
+        self.upkeep.admit_compactions();
+
+        // Writes in memory count with their whole size, which a flush may reduce.
+        let unflushed_bytes = self.current().unflushed_bytes();
+        let may_wait = unflushed_bytes < EARLY_FLUSH_BYTES_MIN || self.upkeep.room().may_hold(unflushed_bytes);
+        if !may_wait && self.has_room_to_flush() {
+            self.flusher.ask();
+        }
+    }
+
+    /// Internal. Returns whether the disk can take the writes that are in memory.
+    #[doc(hidden)]
+    pub fn has_room_to_flush(&self) -> bool {
+        self.upkeep.missing_for_flush() == 0
+    }
+
+    /// Internal. Returns whether work that can wait may go on holding these bytes of the disk.
+    #[doc(hidden)]
+    pub fn may_hold(&self, bytes: u64) -> bool {
+        let room = self.upkeep.room();
+        room.spare_bytes() > 0 && room.may_hold(bytes)
+    }
+
+    /// Internal. Returns the part of the reserve that the engine's work holds now, and will give
+    /// back. It looks at every file.
+    #[doc(hidden)]
+    pub fn borrowed_bytes(&self) -> u64 {
+        self.upkeep.held_bytes().min(room::upkeep_share(self.upkeep.room().reserve_bytes))
+    }
+
+    /// Internal. Reads memory only.
+    #[doc(hidden)]
+    pub fn backlog(&self) -> Backlog {
+        let current = self.current();
+        let (table_bytes, blob_bytes) = (current.table_bytes(), current.blob_bytes());
+        let garbage_bytes = current.garbage_bytes();
+        let unflushed_bytes = current.unflushed_bytes();
+        let data_bytes = table_bytes + blob_bytes + unflushed_bytes;
+
+        let deaths = self.upkeep.deaths.lock();
+        let has_work = garbage_bytes > 0 || deaths.unmerged().is_any();
+        let dead_bytes = deaths.with_kept().bytes_in(table_bytes, blob_bytes.saturating_sub(garbage_bytes));
+        drop(deaths);
+
+        Backlog {
+            dead_bytes: dead_bytes + garbage_bytes,
+            compaction_bytes: current.sum_of(c"rocksdb.estimate-pending-compaction-bytes"),
+            level0_files: current.level0_files(),
+            unflushed_bytes,
+            pinned_bytes: self.upkeep.budget.pinned_bytes.load(Ordering::Relaxed),
+            steps_bytes: room::reserve_for_steps(data_bytes, self.options.write_buffer_bytes as u64),
+            can_free: has_work && !self.collector.is_stuck(),
+        }
+    }
+
+    /// Internal. Frees everything that was deleted before this call, and makes all earlier writes
+    /// durable. It ends early once `goes_on` returns false. Reads and writes continue meanwhile.
+    ///
+    /// # Errors
+    /// Some of it stays. The engine continues to work, unless a write fails too.
+    #[doc(hidden)]
+    pub fn purge(&self, pace: Pace, goes_on: &dyn Fn() -> bool) -> Result<(), PurgeError> {
+        collector::purge(&self.upkeep, pace, goes_on)
     }
 
     /// Returns the version that a row of [`Family::Head`] points to. `look_up` reads that version,
@@ -221,35 +291,52 @@ impl RocksEngine {
         head_key: &[u8],
         look_up: impl FnOnce() -> Result<Option<NewestVersion>, Fault>,
     ) -> Result<Option<NewestVersion>, Fault> {
-        self.current.load().newest.get(head_key, look_up)
+        self.upkeep.current.load().newest.get(head_key, look_up)
     }
 
     fn current(&self) -> Arc<Database> {
-        self.current.load_full()
+        self.upkeep.current()
     }
 
     fn commit(&self, current: &Database, batch: &Batch, writes: WriteBatch) -> Result<(), Fault> {
         let written_bytes = writes.size_in_bytes() as u64;
         let pauses = self.throttle.pauses(written_bytes, || current.level0_files());
-        pauses.take_while(|_| !self.is_stopped.load(Ordering::Acquire)).for_each(std::thread::sleep);
+        pauses.take_while(|_| !self.upkeep.is_stopped()).for_each(std::thread::sleep);
         current.gate.pass(batch, || current.db.write_opt(writes, &self.no_wal)).map_err(fault)?;
         current.newest.forget(batch);
         self.sweeper.note(batch, written_bytes, current.uses_blob_files() == Some(true));
-        self.collector.note_reclaimed(batch.removed().values().map(|removed| removed.large_bytes).sum());
+        self.note_deaths(batch);
         Ok(())
     }
 
-    fn rewrite(&self, range: Option<(&[u8], &[u8])>) -> Result<(), Fault> {
-        self.flush()?;
-        let mut whole = CompactOptions::default();
-        whole.set_exclusive_manual_compaction(false);
-        whole.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        let current = self.current();
-        let (lower, upper) = range.unzip();
-        for family in Family::ALL {
-            current.db.compact_range_cf_opt(current.handle(family), lower, upper, &whole);
+    fn note_deaths(&self, batch: &Batch) {
+        for Removed { bytes, large_bytes, .. } in batch.removed().values() {
+            self.upkeep.deaths.lock().add(Dead::new(bytes - large_bytes, *large_bytes));
         }
-        Ok(())
+    }
+
+    /// Frees a cleared range now if the range is large. Otherwise the collector counts its rows.
+    fn free_cleared(&self, lower: &[u8], upper: &[u8]) -> Result<(), PurgeError> {
+        let mut pass = Pass::new(&self.upkeep, Pace::Full, &|| true);
+        let buffer_bytes = self.options.write_buffer_bytes as u64;
+        let worth_bytes = buffer_bytes / PART_OF_FILE;
+        let table_bytes = self.file_bytes(lower, upper);
+        let blob_bytes = relocate::pointed_bytes(&pass, lower, upper)?;
+        let dead = Dead::new(table_bytes, blob_bytes);
+
+        if table_bytes + blob_bytes < worth_bytes || !self.has_room_to_flush() {
+            self.upkeep.deaths.lock().add(dead);
+            self.leave((table_bytes + blob_bytes).max(buffer_bytes.div_ceil(CLEARED_IN_MEMORY)));
+            return Ok(());
+        }
+
+        let mut free = || {
+            self.drop_files(lower, upper, VIEWS_PATIENCE)?;
+            let horizon = merge::horizon(&mut pass)?;
+            merge::merge(&mut pass, horizon, Some((lower, upper)))?;
+            if horizon.has_older_view { Err(PurgeError::Views) } else { Ok(()) }
+        };
+        free().inspect_err(|_| self.upkeep.deaths.lock().add(dead))
     }
 
     /// Clears a range once more, durably, and removes the files that contain only keys of that
@@ -271,17 +358,17 @@ impl RocksEngine {
         self.flush()?;
         let cleared_at = current.db.latest_sequence_number();
         let deadline = Instant::now() + patience;
-        while current.oldest_view()?.is_some_and(|oldest| oldest < cleared_at) {
+        while current.has_view_before(cleared_at)? {
             if Instant::now() >= deadline {
                 tracing::info!("files of a cleared range are rewritten, not removed: somebody has read them for long");
                 return Ok(());
             }
-            if self.is_stopped.load(Ordering::Acquire) {
+            if self.upkeep.is_stopped() {
                 return Ok(());
             }
             std::thread::sleep(VIEWS_LOOK);
         }
-        if self.is_stopped.load(Ordering::Acquire) {
+        if self.upkeep.is_stopped() {
             return Ok(());
         }
         for family in Family::ALL {
@@ -316,15 +403,11 @@ impl RocksEngine {
 /// Starts the thread that flushes on request. Its callers must not wait. But RocksDB delays the
 /// caller of a flush while the flush would stop writes, and refuses the flush while writes are
 /// stopped.
-fn start_flusher(
-    supervisor: &Supervisor,
-    current: Arc<ArcSwap<Database>>,
-    remover: Arc<Worker>,
-) -> Result<Worker, Fault> {
+fn start_flusher(supervisor: &Supervisor, upkeep: Arc<Upkeep>) -> Result<Worker, Fault> {
     let worker = Worker::start(supervisor, "flush", move |asked| {
         while asked.recv().is_ok() {
-            match current.load_full().flush(&remover) {
-                Err(Fault::Engine(error)) if error.starts_with(STOPPED) => {}
+            match upkeep.current().flush(&upkeep.remover) {
+                Err(fault) if is_shutdown(&fault) => {}
                 // RocksDB repeats the flush, or fails the next write.
                 Err(error) => tracing::warn!(%error, "flush the state in the background"),
                 Ok(()) => {}
@@ -332,126 +415,6 @@ fn start_flusher(
         }
     });
     Ok(worker?)
-}
-
-/// The current database, for the threads that sweep and collect.
-#[derive(Clone)]
-struct TendedDatabase {
-    current: Arc<ArcSwap<Database>>,
-    base: PathBuf,
-    remover: Arc<Worker>,
-    kept_free_bytes: Arc<AtomicU64>,
-    memtable_bytes: u64,
-}
-
-/// The files of a flush take about this much, however few rows they have.
-const FLUSH_BYTES_MIN: u64 = 256 << 10;
-
-impl Swept for TendedDatabase {
-    fn is_behind(&self) -> bool {
-        let current = self.current.load_full();
-        current.level0_files() >= FILES_OF_BULK
-            || current.of_all(c"rocksdb.num-immutable-mem-table").iter().any(|tables| *tables > 0)
-    }
-
-    fn has_room(&self) -> bool {
-        let needed_bytes = self.kept_free_bytes.load(Ordering::Relaxed) + 2 * self.memtable_bytes;
-        removal::free_bytes(&self.base).is_ok_and(|free_bytes| free_bytes > needed_bytes)
-    }
-
-    fn file_bytes(&self, lower: &[u8], upper: &[u8]) -> u64 {
-        let current = self.current.load_full();
-        current.db.get_approximate_sizes_cf(current.handle(Family::Kv), &[Range::new(lower, upper)]).iter().sum()
-    }
-
-    fn rewrite(
-        &self,
-        lower: &[u8],
-        upper: &[u8],
-        goes_on: &dyn Fn() -> bool,
-        wants: &mut dyn FnMut(PieceSize) -> bool,
-    ) -> Result<bool, Fault> {
-        let current = self.current.load_full();
-        let files = current.db.live_files().map_err(fault)?;
-        let mut is_whole = true;
-        for family in [Family::Kv, Family::Head] {
-            // A piece also ends with each file, so that no piece has tombstones without end.
-            let of_family = files.iter().filter(|file| file.column_family_name == family.name());
-            let ends = of_family.filter_map(|file| file.end_key.as_deref()).filter(|end| lower < *end && *end < upper);
-            let mut from = lower.to_vec();
-            for end in BTreeSet::from_iter(ends.chain([upper])) {
-                while from[..] < *end {
-                    let piece =
-                        RangePiece::read((&current.db, &current.gate), (family, current.handle(family)), &from, end);
-                    let piece = piece.map_err(fault)?;
-                    from.clone_from(&piece.end);
-                    let wanted = Some(piece).filter(|piece| wants(piece.size));
-                    is_whole &= wanted.map_or(Ok(true), RangePiece::write).map_err(fault)?;
-                    if !goes_on() {
-                        return Ok(false);
-                    }
-                }
-            }
-        }
-        Ok(is_whole)
-    }
-
-    /// An early flush brings the next compaction of level 0 nearer. In a small database that
-    /// compaction is cheap, so the flush is too.
-    fn unused_bytes(&self) -> u64 {
-        let current = self.current.load_full();
-        let used_bytes = current.of_all(c"rocksdb.cur-size-active-mem-table").into_iter().max().unwrap_or(0);
-        let file_bytes: u64 = current.of_all(c"rocksdb.live-sst-files-size").into_iter().sum();
-        self.memtable_bytes.saturating_sub(used_bytes).min(file_bytes).max(FLUSH_BYTES_MIN)
-    }
-
-    fn flush(&self) -> Result<(), Fault> {
-        match self.current.load_full().flush(&self.remover) {
-            Err(Fault::Engine(error)) if error.starts_with(STOPPED) => Ok(()),
-            flushed => flushed,
-        }
-    }
-}
-
-impl Collected for TendedDatabase {
-    fn blob_files(&self) -> Result<Vec<BlobFile>, Fault> {
-        let current = self.current.load_full();
-        // Describing all files takes RocksDB's lock for a while.
-        if current.of_kv(BLOB_BYTES) == 0 {
-            return Ok(Vec::new());
-        }
-        blobs::list(&current.db, current.handle(Family::Kv))
-    }
-
-    fn table_bytes(&self) -> u64 {
-        self.current.load_full().of_kv(c"rocksdb.live-sst-files-size")
-    }
-
-    /// A rewrite may use a part of the reserve. Otherwise a full disk could not get rid of its
-    /// garbage.
-    fn room_bytes(&self) -> u64 {
-        let needed_bytes = self.kept_free_bytes.load(Ordering::Relaxed) / 2;
-        removal::free_bytes(&self.base).unwrap_or(0).saturating_sub(needed_bytes)
-    }
-
-    fn forbids_blob_files(&self) -> bool {
-        self.current.load_full().uses_blob_files() == Some(false)
-    }
-
-    fn find_garbage(&self) {
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-
-        self.remover.ask();
-        let current = self.current.load_full();
-        current.db.compact_range_cf_opt(current.handle(Family::Kv), None::<&[u8]>, None::<&[u8]>, &options);
-    }
-
-    fn rewrite_oldest(&self, share: f64) {
-        self.remover.ask();
-        let current = self.current.load_full();
-        blobs::rewrite_oldest(&current.db, current.handle(Family::Kv), share);
-    }
 }
 
 fn cleared(lower: &[u8], upper: &[u8]) -> Batch {
@@ -471,11 +434,11 @@ impl Engine for RocksEngine {
     }
 
     fn latest(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.current.load().get(family, key, &self.latest)
+        self.upkeep.current.load().get(family, key, &self.latest)
     }
 
     fn read_latest<T>(&self, family: Family, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Fault> {
-        let current = self.current.load();
+        let current = self.upkeep.current.load();
         let value = current.db.get_pinned_cf_opt(current.handle(family), key, &self.latest).map_err(fault)?;
         Ok(value.map(|value| read(&value)))
     }
@@ -494,7 +457,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        self.current().flush(&self.remover)
+        self.current().flush(&self.upkeep.remover)
     }
 
     fn begin_flush(&self) -> Result<(), Fault> {
@@ -509,38 +472,40 @@ impl Engine for RocksEngine {
     }
 
     fn compact(&self) -> Result<(), Fault> {
-        self.rewrite(None)?;
-        if let Err(error) = drop_all_garbage(&self.tended, &|| !self.is_stopped.load(Ordering::Acquire)) {
-            tracing::warn!(%error, "free the space of large values");
-            self.failed_collections.fetch_add(1, Ordering::Relaxed);
+        self.flush()?;
+        match self.purge(Pace::Full, &|| true) {
+            // A view keeps its data.
+            Ok(()) | Err(PurgeError::Interrupted | PurgeError::Views) => {}
+            Err(error @ (PurgeError::NoRoom { .. } | PurgeError::Fault(_))) => {
+                tracing::warn!(%error, "free the space of dead values");
+                self.failed_collections.fetch_add(1, Ordering::Relaxed);
+            }
         }
         Ok(())
     }
 
     fn give_back(&self, lower: &[u8], upper: &[u8]) -> Result<(), Fault> {
-        let (bytes, file_bytes) = (self.file_bytes(lower, upper), self.options.write_buffer_bytes as u64);
-        let given_back = if bytes < file_bytes / PART_OF_FILE {
-            let cleared = self.write(&cleared(lower, upper));
-            self.collector.note_cleared_range();
-            cleared.map(|()| self.leave(bytes.max(file_bytes.div_ceil(CLEARED_IN_MEMORY))))
-        } else {
-            let dropped = self.drop_files(lower, upper, VIEWS_PATIENCE);
-            dropped.and_then(|()| self.rewrite(Some((lower, upper))))
-        };
-        match given_back {
+        match self.write(&cleared(lower, upper)) {
             // Interrupted by `stop_compacting`.
-            Err(Fault::Engine(error)) if error.starts_with(STOPPED) => Ok(()),
-            given_back => given_back,
+            Err(fault) if is_shutdown(&fault) => return Ok(()),
+            written => written?,
         }
+
+        match self.free_cleared(lower, upper) {
+            Err(PurgeError::Fault(fault)) if fault.is_damage() => return Err(fault),
+            Err(error) => tracing::info!(%error, "the space of a cleared range is left to the collector"),
+            Ok(()) => {}
+        }
+        Ok(())
     }
 
     fn stop_compacting(&self) {
-        self.is_stopped.store(true, Ordering::Release);
+        self.upkeep.is_stopped.store(true, Ordering::Release);
         self.current().db.cancel_all_background_work(false);
     }
 
     fn use_blob_files(&self, is_wanted: bool) -> Result<(), Fault> {
-        let current = self.current.load();
+        let current = self.upkeep.current.load();
         let before = current.uses_blob_files();
         if before == Some(is_wanted) {
             return Ok(());
@@ -549,7 +514,12 @@ impl Engine for RocksEngine {
         // A database is opened without blob files.
         if before.unwrap_or(false) != is_wanted {
             let option = [("enable_blob_files", if is_wanted { "true" } else { "false" })];
-            current.db.set_options_cf(current.handle(Family::Kv), &option).map_err(fault)?;
+            // A full disk cannot take the file of options, which nothing reads.
+            if let Err(error) = current.db.set_options_cf(current.handle(Family::Kv), &option)
+                && !error.as_ref().contains(UNSAVED_OPTIONS)
+            {
+                return Err(fault(error));
+            }
         }
         *current.uses_blob_files.lock() = Some(is_wanted);
         self.collector.look();
@@ -557,7 +527,7 @@ impl Engine for RocksEngine {
     }
 
     fn blob_bytes(&self) -> u64 {
-        self.current().of_kv(BLOB_BYTES)
+        self.current().blob_bytes()
     }
 
     fn is_flushing(&self) -> bool {
@@ -577,8 +547,7 @@ impl Engine for RocksEngine {
     }
 
     fn failed_jobs(&self) -> u64 {
-        let errors = self.current().db.property_int_value(rocksdb::properties::BACKGROUND_ERRORS);
-        errors.ok().flatten().unwrap_or(0) + self.failed_collections.load(Ordering::Relaxed)
+        self.current().failed_jobs() + self.failed_collections.load(Ordering::Relaxed)
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -611,14 +580,11 @@ impl Engine for RocksEngine {
         tenure_durable::rename(dir, &self.base.join(&name))?;
         // Opened before it becomes the current database, so that a copy that cannot be opened does
         // not replace the data.
-        let db = open_database(&self.base.join(&name), &self.options)?;
-        is_right(&|family, key| {
-            let value = db.get_pinned_cf(handle_in(&db, family), key).map_err(fault)?;
-            Ok(value.map(|value| Bytes::copy_from_slice(&value)))
-        })?;
+        let new = Database::open(&self.base, name.clone(), &self.options, self.newest_bytes, &self.upkeep.budget)?;
+        is_right(&|family, key| new.get(family, key, &self.latest))?;
         tenure_durable::write_whole(&self.base.join(ACTIVE), format!("{name}\n").as_bytes(), 0o666)?;
-        let new = Database::new(db, name, self.newest_bytes);
-        self.current.store(Arc::new(new));
+        self.upkeep.current.store(Arc::new(new));
+        self.upkeep.deaths.lock().add(Dead::new(0, 0));
         // Fails only if it was already set, to the same value.
         let _ = before.files.superseded_in.set(self.base.clone());
         Ok(())
@@ -728,3 +694,5 @@ mod blob_tests;
 mod sweep_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upkeep_tests;

@@ -343,6 +343,12 @@ impl<E: Engine> Store<E> {
         self.engine.compact()
     }
 
+    /// Internal. Returns the engine, for work that concerns this member's disk alone.
+    #[doc(hidden)]
+    pub fn engine(&self) -> &E {
+        &self.engine
+    }
+
     /// Returns how the engine writes its files now. Reads memory only.
     pub fn pacing(&self) -> Pacing {
         self.engine.pacing()

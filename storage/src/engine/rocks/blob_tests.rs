@@ -119,7 +119,7 @@ fn an_engine_compaction_copies_no_large_value() {
     fill(&engine, 1, 10);
     let before = blob_paths(dir.path());
 
-    engine.rewrite(Some((&[0], &[9]))).unwrap();
+    engine.compact().unwrap();
     assert_eq!(blob_paths(dir.path()), before);
     assert!(engine.disk_bytes() < 11 * VALUE_BYTES as u64);
 }
@@ -150,22 +150,6 @@ fn a_defragmentation_leaves_no_garbage_and_a_view_keeps_its_values() {
     assert_has(&engine, 1, (0..10).step_by(2));
 }
 
-#[test]
-fn a_full_disk_frees_its_garbage_unless_not_one_file_fits() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = open(dir.path());
-    fill(&engine, 1, 10);
-    reclaim(&engine, 1, 10, 2);
-
-    engine.keep_free(u64::MAX >> 1);
-    engine.compact().unwrap();
-    assert_eq!(engine.failed_jobs(), 1);
-
-    engine.keep_free(removal::free_bytes(dir.path()).unwrap() / 4 * 5);
-    engine.compact().unwrap();
-    assert!(engine.blob_bytes() < 6 * VALUE_BYTES as u64, "{}", engine.blob_bytes());
-}
-
 /// The tables of such a tenant may be tiny, or large enough to be dropped unread.
 #[test]
 fn the_values_of_a_deleted_tenant_leave_the_disk() {
@@ -179,7 +163,7 @@ fn the_values_of_a_deleted_tenant_leave_the_disk() {
         let mut batch = Batch::default();
         (100..100 + small_rows).for_each(|row| batch.put(Family::Kv, key(2, row), incompressible(row, 1_000)));
         engine.write(&batch).unwrap();
-        engine.rewrite(Some((&[0], &[9]))).unwrap();
+        engine.compact().unwrap();
 
         engine.write(&cleared(&[2], &[3])).unwrap();
         engine.give_back(&[2], &[3]).unwrap();

@@ -2,18 +2,16 @@
 //! (docs/design/storage.md, "Large values").
 //!
 //! A flush writes a large value to a blob file, and a pointer to the table. Engine compactions then
-//! move only the pointer. This file lists the blob files, and has them rewritten. `collector`
-//! decides when.
+//! move only the pointer. This file lists the blob files, reads pointers, and removes the files that
+//! RocksDB has not finished.
 
 use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::ptr::null;
 
-use librocksdb_sys as ffi;
-use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, ColumnFamily, DB};
+use rocksdb::{ColumnFamily, DB};
 
 use super::directory::DataFile;
 use crate::error::Fault;
@@ -28,9 +26,11 @@ const BLOB_FILES_HEADING: &str = "\n--- blob files ---";
 const FOOTER_BYTES: u64 = 32;
 const FOOTER_MAGIC: [u8; 4] = 0x0024_8f37_u32.to_le_bytes();
 
-/// `BlobGarbageCollectionPolicy::kForce` and `BottommostLevelCompaction::kForceOptimized`.
-const FORCE_COLLECTION: i32 = 0;
-const FORCE_LAST_LEVEL: u8 = 3;
+/// The first byte of a pointer into a blob file.
+const POINTER_TYPE: u8 = 1;
+
+/// What a blob file adds to each key and value.
+const RECORD_HEADER_BYTES: u64 = 32;
 
 /// What RocksDB's manifest says of one blob file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,36 @@ impl BlobFile {
             checksum: u32::from_str_radix(field("checksum_value:")?, 16).ok()?,
         })
     }
+}
+
+/// Where a table says that a value is.
+pub(super) struct Pointer {
+    pub(super) file: u64,
+    /// What the key and its value take in that file.
+    pub(super) bytes: u64,
+}
+
+impl Pointer {
+    /// RocksDB stores a type, and then the file, the offset and the value's size as varints.
+    pub(super) fn parse(key: &[u8], stored: &[u8]) -> Option<Pointer> {
+        let mut rest = stored.strip_prefix(&[POINTER_TYPE])?;
+        let file = take_varint(&mut rest)?;
+        let _offset = take_varint(&mut rest)?;
+        let value_bytes = take_varint(&mut rest)?;
+        Some(Pointer { file, bytes: value_bytes.saturating_add(RECORD_HEADER_BYTES + key.len() as u64) })
+    }
+}
+
+fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
 }
 
 /// Returns the blob files of a family, the oldest first.
@@ -112,23 +142,4 @@ fn has_footer(path: &Path) -> io::Result<bool> {
 
     let masked = crc32c::crc32c(&fields).rotate_right(15).wrapping_add(0xa282_ead8);
     Ok(fields.starts_with(&FOOTER_MAGIC) && checksum == masked.to_le_bytes())
-}
-
-/// Compacts all tables of a family, and copies the live values out of this share of its blob files,
-/// from the oldest on. RocksDB then removes those files. The copies go to new blob files, or into
-/// the tables if the family writes no blob files.
-///
-/// RocksDB's C API does not tell whether the compaction has failed.
-pub(super) fn rewrite_oldest(db: &DB, family: &ColumnFamily, share: f64) {
-    // SAFETY: `db` is open and has `family` during the call, and the options are destroyed after
-    // it. A null key is an open end of the range.
-    unsafe {
-        let options = ffi::rocksdb_compactoptions_create();
-        ffi::rocksdb_compactoptions_set_exclusive_manual_compaction(options, 0);
-        ffi::rocksdb_compactoptions_set_bottommost_level_compaction(options, FORCE_LAST_LEVEL);
-        ffi::rocksdb_compactoptions_set_blob_garbage_collection_policy(options, FORCE_COLLECTION);
-        ffi::rocksdb_compactoptions_set_blob_garbage_collection_age_cutoff(options, share);
-        ffi::rocksdb_compact_range_cf_opt(db.as_raw_ptr(), family.inner(), options, null(), 0, null(), 0);
-        ffi::rocksdb_compactoptions_destroy(options);
-    }
 }

@@ -1,276 +1,161 @@
-//! Decides when dead values leave the blob files (docs/design/storage.md, "Large values").
+//! Decides when dead values leave the disk (docs/design/storage.md, "Dead values").
 //!
-//! A reclaimed value becomes *garbage* when an engine compaction drops its pointer. RocksDB removes
-//! a blob file that has only garbage. That frees most files at no cost, because most versions of
-//! Kubernetes die young. The other files are *rewritten*: their live values are copied out. RocksDB
-//! can do that only for the oldest files.
+//! A deleted row stays in its table until an engine compaction meets its tombstone. A large value
+//! then becomes *garbage* in its blob file. RocksDB removes a blob file that has only garbage. That
+//! frees most files at no cost, because most versions of Kubernetes die young. For the rest, the
+//! collector merges the tables (`merge`), and copies the live values out of files with garbage
+//! (`relocate`).
 //!
-//! What must hold: a value that was reclaimed is gone after the next daily round. Between those
-//! rounds, work is done only if it frees much more than it costs, or if the disk is short.
+//! What must hold: the collector works only while that meets the price (`price`). A *purge* frees
+//! everything that was deleted before it began, whatever that costs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
 use tenure_tasks::Supervisor;
 
-use super::blobs::BlobFile;
+use super::database::Database;
+use super::merge::{horizon, merge_all};
+use super::pass::{Pace, Pass, PurgeError};
+use super::price::{Wanted, cost_of_tables};
+use super::relocate::relocate;
+use super::upkeep::Upkeep;
+use crate::engine::batch::Family;
 use crate::engine::worker::Worker;
 use crate::error::Fault;
 
-/// Time between two looks at the files.
-const LOOK: Duration = Duration::from_secs(5);
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+/// Time between two looks at the files, and before the next attempt after a failure.
+const LOOK: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
-/// Steps that may leave the oldest file. A step skips the tables that RocksDB's own compactions
-/// write meanwhile.
-const ATTEMPTS_MAX: u32 = 4;
+/// Time between two lines of the log about a failure that lasts.
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
-/// Time from a start to the first daily round. A restart forgets what was reclaimed, and frequent
-/// restarts must not put the round off for ever.
-const FIRST_DAILY_ROUND: Duration = Duration::from_secs(60 * 60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Less garbage waits for the daily round.
-const GARBAGE_BYTES_MIN: u64 = 64 << 20;
-
-/// A byte of a table costs as much to rewrite as so many bytes of a blob file, because tables have
-/// small rows and a stronger compression.
-const TABLE_COST: u64 = 4;
-
-/// The disk is short if garbage exceeds this part of its spare room.
-const PART_OF_ROOM: u64 = 4;
-
-/// Live bytes that one engine compaction copies, because other compactions wait for it. Each step
-/// also rewrites all tables, so a step is larger if those cost more.
-const STEP_BYTES: u64 = 256 << 20;
-
-/// After some work, a deleted tenant waits so many times as long. So many deletions share one
-/// engine compaction.
-const REST_PER_WORK: u32 = 20;
-
-/// The database, as the collector needs it.
-pub(super) trait Collected {
-    /// Returns the blob files, the oldest first.
-    fn blob_files(&self) -> Result<Vec<BlobFile>, Fault>;
-    /// Returns the bytes of the tables that may point to blob files.
-    fn table_bytes(&self) -> u64;
-    /// Returns the free bytes of the disk that a rewrite may use.
-    fn room_bytes(&self) -> u64;
-    /// Returns whether the cluster version in force has no blob files.
-    fn forbids_blob_files(&self) -> bool;
-    /// Compacts the tables, so that reclaimed values count as garbage.
-    fn find_garbage(&self);
-    /// Rewrites this share of the blob files, from the oldest on.
-    fn rewrite_oldest(&self, share: f64);
-}
+/// Small blob files that a purge leaves, beside two for each table. Each step writes one.
+const SMALL_FILES_MAX: usize = 64;
 
 pub(super) struct Collector {
-    deaths: Arc<Deaths>,
+    is_stuck: Arc<AtomicBool>,
     worker: Worker,
 }
 
-/// What has died since the tables were last compacted.
-#[derive(Default)]
-struct Deaths {
-    /// Bytes of large values, before compression.
-    reclaimed_bytes: AtomicU64,
-    /// A whole range was cleared, and the size of its values is not known.
-    has_cleared_range: AtomicBool,
-}
-
-/// How much garbage is worth some work.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Urgency {
-    Usual,
-    ShortOfDisk,
-    Daily,
-}
-
-impl Urgency {
-    fn is_worth(self, garbage_bytes: u64, cost_bytes: u64) -> bool {
-        match self {
-            Urgency::Usual => garbage_bytes >= GARBAGE_BYTES_MIN.max(cost_bytes.saturating_mul(2)),
-            Urgency::ShortOfDisk => garbage_bytes >= GARBAGE_BYTES_MIN.max(cost_bytes / 8),
-            Urgency::Daily => garbage_bytes > 0,
-        }
-    }
-}
-
 impl Collector {
-    pub(super) fn start(supervisor: &Supervisor, database: impl Collected + Send + 'static) -> Result<Self, Fault> {
-        let deaths = Arc::<Deaths>::default();
-        let rounds = Rounds::new(database, Arc::clone(&deaths), Instant::now());
-        let worker = Worker::start(supervisor, "collect", move |asked| rounds.run(asked))?;
-        Ok(Collector { deaths, worker })
-    }
-
-    pub(super) fn note_reclaimed(&self, large_bytes: u64) {
-        if large_bytes > 0 {
-            self.deaths.reclaimed_bytes.fetch_add(large_bytes, Ordering::Relaxed);
-        }
-    }
-
-    pub(super) fn note_cleared_range(&self) {
-        self.deaths.has_cleared_range.store(true, Ordering::Relaxed);
+    pub(super) fn start(supervisor: &Supervisor, upkeep: Arc<Upkeep>) -> Result<Self, Fault> {
+        let is_stuck = Arc::<AtomicBool>::default();
+        let looks = Looks { upkeep, is_stuck: Arc::clone(&is_stuck), merged_at_failures: 0, cleaned_at_failures: 0 };
+        let worker = Worker::start(supervisor, "collect", move |asked| looks.run(asked))?;
+        Ok(Collector { is_stuck, worker })
     }
 
     /// Has the files looked at now.
     pub(super) fn look(&self) {
         self.worker.ask();
     }
+
+    /// Returns whether the last attempt has left its work unfinished.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.is_stuck.load(Ordering::Relaxed)
+    }
+}
+
+/// Frees everything that was deleted before this call.
+pub(super) fn purge(upkeep: &Upkeep, pace: Pace, goes_on: &dyn Fn() -> bool) -> Result<(), PurgeError> {
+    let mut pass = Pass::new(upkeep, pace, goes_on);
+    let _one_relocation = upkeep.one_relocation.lock();
+    let horizon = horizon(&mut pass)?;
+    // The work would have to be repeated, and nobody waits for its first part.
+    if horizon.has_older_view && pace == Pace::Quiet {
+        return Err(PurgeError::Views);
+    }
+
+    merge_all(&mut pass, horizon)?;
+    let small_files_max = SMALL_FILES_MAX + 2 * pass.database.levels(Family::Kv).all().len();
+    relocate(&mut pass, Wanted::Garbage { small_files_max })?;
+    if horizon.has_older_view { Err(PurgeError::Views) } else { Ok(()) }
 }
 
 /// The work of the thread.
-struct Rounds<D> {
-    database: D,
-    deaths: Arc<Deaths>,
-    daily_round_at: Instant,
-    rested_at: Instant,
+struct Looks {
+    upkeep: Arc<Upkeep>,
+    is_stuck: Arc<AtomicBool>,
+    /// The count of RocksDB's failed jobs after the last merge, and after the last search for their
+    /// files.
+    merged_at_failures: u64,
+    cleaned_at_failures: u64,
 }
 
-impl<D: Collected> Rounds<D> {
-    fn new(database: D, deaths: Arc<Deaths>, now: Instant) -> Self {
-        Rounds { database, deaths, daily_round_at: now + FIRST_DAILY_ROUND, rested_at: now }
-    }
-
+impl Looks {
     fn run(mut self, asked: &Receiver<()>) {
-        let is_open_after = |time| asked.recv_timeout(time) != Err(RecvTimeoutError::Disconnected);
+        let goes_on = || asked.try_recv() != Err(TryRecvError::Disconnected);
+        let mut warned_at: Option<Instant> = None;
         let mut pause = LOOK;
-        while is_open_after(pause) {
-            pause = match self.round(Instant::now(), &|| is_open_after(Duration::ZERO)) {
-                Ok(()) => LOOK,
-                Err(error) => {
-                    tracing::warn!(%error, "free the space of large values");
-                    PAUSE_AFTER_FAILURE
-                }
-            };
+        while asked.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
+            let failure = self.look(&goes_on).err().filter(|error| !matches!(error, PurgeError::Interrupted));
+            self.is_stuck.store(failure.is_some(), Ordering::Relaxed);
+            pause = if failure.is_some() { PAUSE_AFTER_FAILURE } else { LOOK };
+
+            if let Some(error) = failure
+                && warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD)
+            {
+                tracing::warn!(%error, "free the space of dead values");
+                warned_at = Some(Instant::now());
+            }
         }
     }
 
-    fn round(&mut self, now: Instant, goes_on: &dyn Fn() -> bool) -> Result<(), Fault> {
-        let mut files = self.database.blob_files()?;
-        let Some(newest) = files.last() else { return Ok(()) };
-        if self.database.forbids_blob_files() {
-            return rewrite_through(&self.database, newest.number, goes_on);
+    fn look(&mut self, goes_on: &dyn Fn() -> bool) -> Result<(), PurgeError> {
+        let upkeep = Arc::clone(&self.upkeep);
+        let database = upkeep.current();
+        upkeep.admit_compactions();
+        upkeep.deaths.lock().release_kept(|sequence| database.has_view_before(sequence).unwrap_or(true));
+
+        let failures = database.failed_jobs();
+        if failures != self.cleaned_at_failures && upkeep.remove_unfinished()? {
+            self.cleaned_at_failures = failures;
         }
 
-        let urgency = self.urgency(&files, now);
-        if self.has_deaths_to_find(urgency, now) {
-            self.find_garbage(now);
-            files = self.database.blob_files()?;
+        // RocksDB's own compaction is too large for the disk, and writes would soon wait for it.
+        if failures != self.merged_at_failures {
+            let mut pass = Pass::new(&upkeep, Pace::Full, goes_on);
+            let horizon = horizon(&mut pass)?;
+            merge_all(&mut pass, horizon)?;
+            self.merged_at_failures = database.failed_jobs();
         }
 
-        if let Some(number) = last_worth_rewriting(&files, table_cost_bytes(&self.database), urgency) {
-            rewrite_through(&self.database, number, goes_on)?;
-        }
-        if urgency == Urgency::Daily {
-            self.daily_round_at = now + DAY;
-        }
-        Ok(())
-    }
+        // A purge that is running frees the garbage. A member that starts does not know yet where
+        // large values belong.
+        let relocation = upkeep.one_relocation.try_lock().zip(database.uses_blob_files());
+        let (wanted, pace) = match &relocation {
+            Some((_, false)) if database.blob_bytes() > 0 => (Wanted::All, Pace::Full),
+            Some((_, true)) if is_garbage_worthwhile(&upkeep, &database)? => (Wanted::Worthwhile, Pace::Quiet),
+            _ if is_merge_worthwhile(&upkeep, &database) => (Wanted::Worthwhile, Pace::Quiet),
+            _ => return Ok(()),
+        };
 
-    fn urgency(&self, files: &[BlobFile], now: Instant) -> Urgency {
-        if now >= self.daily_round_at {
-            return Urgency::Daily;
-        }
-
-        let garbage_bytes: u64 = files.iter().map(|file| file.garbage_bytes).sum();
-        let dead_bytes = garbage_bytes + self.deaths.reclaimed_bytes.load(Ordering::Relaxed);
-        if dead_bytes > self.database.room_bytes() / PART_OF_ROOM { Urgency::ShortOfDisk } else { Urgency::Usual }
-    }
-
-    fn has_deaths_to_find(&self, urgency: Urgency, now: Instant) -> bool {
-        let reclaimed_bytes = self.deaths.reclaimed_bytes.load(Ordering::Relaxed);
-        let has_cleared_range = self.deaths.has_cleared_range.load(Ordering::Relaxed);
-        urgency == Urgency::Daily
-            || urgency.is_worth(reclaimed_bytes, table_cost_bytes(&self.database))
-            || (has_cleared_range && now >= self.rested_at)
-    }
-
-    fn find_garbage(&mut self, now: Instant) {
-        // Reset first, because the compaction may miss what dies while it runs.
-        self.deaths.reclaimed_bytes.store(0, Ordering::Relaxed);
-        self.deaths.has_cleared_range.store(false, Ordering::Relaxed);
-
-        let began = Instant::now();
-        self.database.find_garbage();
-        self.rested_at = now + began.elapsed() * REST_PER_WORK;
+        let mut pass = Pass::new(&upkeep, pace, goes_on);
+        let horizon = horizon(&mut pass)?;
+        merge_all(&mut pass, horizon)?;
+        if relocation.is_some() { relocate(&mut pass, wanted) } else { Ok(()) }
     }
 }
 
-/// Rewrites every file that has garbage. The caller has compacted the tables.
-///
-/// # Errors
-/// Some garbage stays. The data is as it was.
-pub(super) fn drop_all_garbage(database: &impl Collected, goes_on: &dyn Fn() -> bool) -> Result<(), Fault> {
-    let last = last_worth_rewriting(&database.blob_files()?, 0, Urgency::Daily);
-    last.map_or(Ok(()), |number| rewrite_through(database, number, goes_on))
+fn is_merge_worthwhile(upkeep: &Upkeep, database: &Database) -> bool {
+    let table_bytes = database.table_bytes();
+    let dead = upkeep.deaths.lock().unmerged();
+    let dead_bytes = dead.bytes_in(table_bytes, database.blob_bytes());
+    dead.is_any() && upkeep.price().is_met(dead_bytes, cost_of_tables(table_bytes))
 }
 
-/// Rewrites the files up to this number, in steps for which the disk has room.
-fn rewrite_through(database: &impl Collected, number: u64, goes_on: &dyn Fn() -> bool) -> Result<(), Fault> {
-    let mut files = database.blob_files()?;
-    let mut attempts = 0;
-    while let Some(&oldest) = files.first()
-        && oldest.number <= number
-        && goes_on()
-    {
-        if attempts == ATTEMPTS_MAX {
-            return Err(Fault::Engine(format!("blob file {} was not rewritten", oldest.number)));
-        }
-        let room_bytes = database.room_bytes();
-        if oldest.live_bytes() > room_bytes {
-            return Err(Fault::Engine("the disk has no room to rewrite a blob file: enlarge it".to_string()));
-        }
-
-        let step_bytes = STEP_BYTES.max(table_cost_bytes(database)).min(room_bytes / 2);
-        let count = files_of_step(&files, number, step_bytes);
-        // RocksDB rounds the share down to whole files.
-        database.rewrite_oldest(((count as f64 + 0.5) / files.len() as f64).min(1.0));
-
-        files = database.blob_files()?;
-        let is_left = files.first().is_some_and(|file| file.number == oldest.number);
-        attempts = if is_left { attempts + 1 } else { 0 };
+fn is_garbage_worthwhile(upkeep: &Upkeep, database: &Database) -> Result<bool, Fault> {
+    let price = upkeep.price();
+    let table_bytes = database.table_bytes();
+    // Describing all files takes RocksDB's lock for a while.
+    let garbage_bytes = database.garbage_bytes();
+    if garbage_bytes == 0 || !price.is_met(garbage_bytes, cost_of_tables(table_bytes)) {
+        return Ok(false);
     }
-    Ok(())
+
+    Ok(!Wanted::Worthwhile.choose(database.blob_files()?, price, table_bytes).is_empty())
 }
-
-fn table_cost_bytes(database: &impl Collected) -> u64 {
-    database.table_bytes().saturating_mul(TABLE_COST)
-}
-
-/// Returns the number of the last file of the longest run of oldest files that is worth rewriting.
-///
-/// The run ends at a file that is worth copying by itself. Otherwise much garbage in old files
-/// would pay for copying the newest ones, whose values are about to die.
-fn last_worth_rewriting(files: &[BlobFile], table_cost_bytes: u64, urgency: Urgency) -> Option<u64> {
-    let mut garbage_bytes = 0;
-    let mut cost_bytes = table_cost_bytes;
-    let mut last = None;
-    for file in files {
-        garbage_bytes += file.garbage_bytes;
-        cost_bytes += file.live_bytes();
-
-        let is_mostly_garbage = file.garbage_bytes > file.live_bytes();
-        let may_end_run = is_mostly_garbage || (urgency != Urgency::Usual && file.garbage_bytes > 0);
-        if may_end_run && urgency.is_worth(garbage_bytes, cost_bytes) {
-            last = Some(file.number);
-        }
-    }
-    last
-}
-
-/// Returns how many of the oldest files one step takes. That is one at least.
-fn files_of_step(files: &[BlobFile], last_number: u64, step_bytes: u64) -> usize {
-    let mut live_bytes = 0;
-    let fitting = files.iter().take_while(|file| {
-        live_bytes += file.live_bytes();
-        file.number <= last_number && live_bytes <= step_bytes
-    });
-    fitting.count().max(1)
-}
-
-#[cfg(test)]
-mod tests;

@@ -9,16 +9,18 @@ use parking_lot::Mutex;
 use rocksdb::{Cache, ColumnFamily, DB, FlushOptions, LruCacheOptions, ReadOptions, WriteBatch};
 
 use super::admission::Admission;
-use super::blobs;
-use super::directory::{Files, data_files};
+use super::blobs::{self, BlobFile};
+use super::directory::{Files, bytes_of, data_files};
 use super::exit;
-use super::native::FileManager;
+use super::levels::Levels;
+use super::native::{self, FileManager};
 use super::newest::NewestVersions;
 use super::options::{RocksOptions, database_options, families};
 use super::rewrite::WriteGate;
 use super::verify::find_blob_files;
 use crate::engine::batch::{Batch, Family};
-use crate::engine::worker::Worker;
+use crate::engine::removal::Remover;
+use crate::engine::room::{Budget, Room, upkeep_share};
 use crate::error::Fault;
 
 /// Bytes that RocksDB adds to each row of a write, and to the write as a whole, at most.
@@ -31,6 +33,7 @@ const OLDEST_VIEW: &CStr = c"rocksdb.oldest-snapshot-sequence";
 /// the last view is dropped.
 pub(super) struct Database {
     pub(super) db: DB,
+    pub(super) manager: FileManager,
     pub(super) gate: WriteGate,
     pub(super) admission: Admission,
     pub(super) newest: NewestVersions,
@@ -41,16 +44,25 @@ pub(super) struct Database {
 }
 
 impl Database {
-    pub(super) fn new(db: DB, name: String, newest_bytes: usize) -> Self {
+    /// Opens or creates the database with this name in the base directory.
+    pub(super) fn open(
+        base: &Path,
+        name: String,
+        options: &RocksOptions,
+        newest_bytes: usize,
+        budget: &Budget,
+    ) -> Result<Self, Fault> {
+        let (db, manager) = open_database(&base.join(&name), options, budget)?;
         let files = Files { name, superseded_in: OnceLock::new() };
-        Database {
+        Ok(Database {
             db,
+            manager,
             gate: WriteGate::default(),
             admission: Admission::default(),
             newest: NewestVersions::new(newest_bytes),
             uses_blob_files: Mutex::new(None),
             files,
-        }
+        })
     }
 
     pub(super) fn uses_blob_files(&self) -> Option<bool> {
@@ -78,10 +90,85 @@ impl Database {
     }
 
     /// Makes all families durable together, and waits for it.
-    pub(super) fn flush(&self, remover: &Worker) -> Result<(), Fault> {
+    pub(super) fn flush(&self, remover: &Remover) -> Result<(), Fault> {
         remover.ask();
+        let written = self.db.latest_sequence_number();
         let handles = Family::ALL.map(|family| self.handle(family));
-        self.db.flush_cfs_opt(&handles, &FlushOptions::default()).map_err(fault)
+        // RocksDB 11.8.1 confuses the families while it waits. So it may return at the end of an
+        // earlier flush, which had other families.
+        loop {
+            self.db.flush_cfs_opt(&handles, &FlushOptions::default()).map_err(fault)?;
+            if self.has_flushed(written) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns true only if the flush that was begun after this write has ended. Flushes end in
+    /// their order, so a table with a later write shows that too.
+    fn has_flushed(&self, sequence: u64) -> bool {
+        let has_write = |family| self.levels(family).all().iter().any(|table| table.newest_sequence >= sequence);
+        !self.is_flushing() || Family::ALL.into_iter().any(has_write)
+    }
+
+    pub(super) fn is_flushing(&self) -> bool {
+        self.sum_of(c"rocksdb.num-immutable-mem-table") > 0
+    }
+
+    pub(super) fn levels(&self, family: Family) -> Levels {
+        Levels::new(native::tables(&self.db, self.handle(family)))
+    }
+
+    /// Returns the blob files, the oldest first.
+    pub(super) fn blob_files(&self) -> Result<Vec<BlobFile>, Fault> {
+        blobs::list(&self.db, self.handle(Family::Kv))
+    }
+
+    pub(super) fn table_bytes(&self) -> u64 {
+        self.sum_of(c"rocksdb.live-sst-files-size")
+    }
+
+    pub(super) fn blob_bytes(&self) -> u64 {
+        self.of_kv(c"rocksdb.live-blob-file-size")
+    }
+
+    /// Returns the bytes of all current tables and blob files.
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.table_bytes() + self.blob_bytes()
+    }
+
+    /// Returns the bytes in blob files whose pointers are gone.
+    pub(super) fn garbage_bytes(&self) -> u64 {
+        self.of_kv(c"rocksdb.live-blob-file-garbage-size")
+    }
+
+    /// Returns the bytes of the writes in memory. Their flush writes no more than that.
+    pub(super) fn unflushed_bytes(&self) -> u64 {
+        self.sum_of(c"rocksdb.cur-size-all-mem-tables")
+    }
+
+    /// Returns how many of RocksDB's own flushes and compactions have failed or found no room.
+    pub(super) fn failed_jobs(&self) -> u64 {
+        self.of_database(c"rocksdb.background-errors")
+    }
+
+    /// Returns whether RocksDB's own threads may be writing files.
+    pub(super) fn has_running_jobs(&self) -> bool {
+        self.of_database(c"rocksdb.num-running-flushes") + self.of_database(c"rocksdb.num-running-compactions") > 0
+    }
+
+    /// Returns whether a view may still read what was deleted up to this write.
+    pub(super) fn has_view_before(&self, sequence: u64) -> Result<bool, Fault> {
+        Ok(self.oldest_view()?.is_some_and(|oldest| oldest < sequence))
+    }
+
+    fn of_database(&self, name: &CStr) -> u64 {
+        self.db.property_int_value(name).ok().flatten().unwrap_or(0)
+    }
+
+    /// Returns the sum of a property over all families.
+    pub(super) fn sum_of(&self, name: &CStr) -> u64 {
+        self.of_all(name).into_iter().sum()
     }
 
     pub(super) fn get(&self, family: Family, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, Fault> {
@@ -105,7 +192,7 @@ impl Database {
     }
 
     /// Returns the sequence number of the oldest view.
-    pub(super) fn oldest_view(&self) -> Result<Option<u64>, Fault> {
+    fn oldest_view(&self) -> Result<Option<u64>, Fault> {
         let oldest = self.db.property_int_value(OLDEST_VIEW).map_err(fault)?;
         Ok(oldest.filter(|oldest| *oldest > 0))
     }
@@ -125,7 +212,7 @@ pub(super) fn handle_in(db: &DB, family: Family) -> &ColumnFamily {
 const CACHE_SHARD_BYTES_MIN: usize = 32 << 20;
 const CACHE_SHARDS_MAX: usize = 8;
 
-pub(super) fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fault> {
+fn open_database(dir: &Path, options: &RocksOptions, budget: &Budget) -> Result<(DB, FileManager), Fault> {
     let mut of_cache = LruCacheOptions::default();
     of_cache.set_capacity(options.block_cache_bytes);
     let shards = (options.block_cache_bytes / CACHE_SHARD_BYTES_MIN).clamp(1, CACHE_SHARDS_MAX);
@@ -135,7 +222,10 @@ pub(super) fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fa
     // Listed before the engine's jobs begin to write files.
     let listed = data_files(dir)?;
     let mut of_database = database_options(options);
-    let _manager = FileManager::install(&mut of_database)?;
+    let manager = FileManager::install(&mut of_database)?;
+    // Compactions begin at once, and the manager takes the files that it finds for new ones.
+    manager.admit(bytes_of(&listed) + admitted_inputs(budget.room(0), 0));
+
     // The engine's threads keep the priority of the process. With a lower one they would wait for
     // every busy program of the machine, and writes stop when flushes or compactions fall behind.
     let db = DB::open_cf_descriptors(&of_database, dir, families(&cache, options)).map_err(fault)?;
@@ -149,7 +239,20 @@ pub(super) fn open_database(dir: &Path, options: &RocksOptions) -> Result<DB, Fa
     if let Err(error) = blobs::remove_unfinished(&listed, &owned) {
         tracing::warn!(%error, "remove unfinished blob files; the next start tries again");
     }
-    Ok(db)
+    Ok((db, manager))
+}
+
+/// Returns the inputs that RocksDB's own compactions may have, beside a step that writes so much.
+///
+/// What a raft snapshot pins does not count, because all writes would soon wait for these
+/// compactions. The inputs count twice, because large values grow when they leave a table.
+pub(super) fn admitted_inputs(room: Room, step_bytes: u64) -> u64 {
+    upkeep_share(room.free_bytes).saturating_sub(step_bytes) / 2
+}
+
+/// Returns whether work was interrupted by the end of all background work.
+pub(super) fn is_shutdown(fault: &Fault) -> bool {
+    matches!(fault, Fault::Engine(error) if error.starts_with("Shutdown in progress"))
 }
 
 pub(super) fn fault(error: rocksdb::Error) -> Fault {

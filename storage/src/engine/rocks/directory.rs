@@ -106,3 +106,8 @@ pub(super) fn data_files(dir: &Path) -> Result<Vec<DataFile>, Fault> {
     }
     Ok(files)
 }
+
+/// Returns the size of those files that are still there.
+pub(super) fn bytes_of(files: &[DataFile]) -> u64 {
+    files.iter().filter_map(|file| file.path.metadata().ok()).map(|metadata| metadata.len()).sum()
+}

@@ -5,6 +5,7 @@ use rocksdb::{
     DBCompressionType, Options,
 };
 
+use super::native;
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::{Family, LARGE_VALUE_BYTES};
 
@@ -13,8 +14,9 @@ use crate::engine::batch::{Family, LARGE_VALUE_BYTES};
 /// this compaction more frequent.
 pub(super) const LEVEL0_FILES_DUE: u16 = 7;
 
-/// Size of the blob files that an engine compaction writes. A flush writes smaller ones.
-const BLOB_FILE_BYTES: u64 = 64 << 20;
+/// Size of a blob file at most. One dead value has a whole file copied, and each file takes a
+/// descriptor while it is read.
+pub(super) const BLOB_FILE_BYTES: u64 = 32 << 20;
 
 /// Bytes of a file that go to the disk together.
 const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
@@ -41,6 +43,11 @@ pub(super) fn memtable_bytes(write_buffer_bytes: usize) -> usize {
     write_buffer_bytes / 2
 }
 
+/// Returns the size of a family's tables in its two upper levels.
+pub(super) fn table_bytes(family: Family, write_buffer_bytes: usize) -> u64 {
+    write_buffer_bytes as u64 / if family == Family::Kv { 8 } else { 16 }
+}
+
 pub(super) fn open_files_max() -> u16 {
     let of_process = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     of_process.and_then(|files| u16::try_from(files / 16).ok()).unwrap_or(u16::MAX).clamp(64, 512)
@@ -64,6 +71,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     db.set_max_background_jobs(options.background_threads);
     db.set_max_open_files(open_files_max().into());
     db.set_keep_log_file_num(2);
+    db.set_max_log_file_size(16 << 20);
     db.set_max_total_wal_size(1 << 20);
 
     // Writes files to the disk continuously, and not all at once when they are synced, because the
@@ -80,7 +88,10 @@ type Families = [ColumnFamilyDescriptor; Family::ALL.len()];
 
 pub(super) fn families(cache: &Cache, options: &RocksOptions) -> Families {
     Family::ALL.map(|family| {
-        let options = family_options(family, BlockBasedOptions::default(), cache, options.write_buffer_bytes);
+        let mut options = family_options(family, BlockBasedOptions::default(), cache, options.write_buffer_bytes);
+        native::allow_steps(&mut options);
+        // Otherwise the filter of those steps has RocksDB rewrite every table once a month.
+        options.set_periodic_compaction_seconds(0);
         ColumnFamilyDescriptor::new(family.name(), options)
     })
 }
@@ -126,11 +137,11 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     cf.set_level_zero_slowdown_writes_trigger(FILES_DELAYED.into());
     cf.set_level_zero_stop_writes_trigger(FILES_STOPPED.into());
     cf.set_level_compaction_dynamic_level_bytes(true);
+    cf.set_target_file_size_base(table_bytes(family, write_buffer_bytes));
 
     if family == Family::Kv {
         // A file of the last level keeps the tombstones that are newer than a view, and is written
         // again when that view ends. So files are small in a small database.
-        cf.set_target_file_size_base(write_buffer_bytes as u64 / 8);
         cf.set_target_file_size_multiplier(3);
         // A get asks only for a version that exists, so the last level needs no filter.
         cf.set_optimize_filters_for_hits(true);
@@ -144,7 +155,6 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         // A flush brings few rows to these families, and a file of 64 MiB has millions. A
         // compaction of level 0 rewrites each file that it touches in the level below. So the files
         // and that level are small.
-        cf.set_target_file_size_base(write_buffer_bytes as u64 / 16);
         cf.set_max_bytes_for_level_base(write_buffer_bytes as u64 / 4);
     }
     cf

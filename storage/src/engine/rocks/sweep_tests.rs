@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::sweep::Swept as _;
 use super::tests::incompressible;
 use super::*;
 use crate::engine::{Cursor, MemoryEngine};
@@ -81,8 +82,8 @@ fn rows_of(reader: &impl Reader) -> Vec<(Vec<u8>, Vec<u8>)> {
     rows
 }
 
-fn swept(engine: &RocksEngine) -> TendedDatabase {
-    TendedDatabase { memtable_bytes: 0, ..engine.tended.clone() }
+fn swept(engine: &RocksEngine) -> Arc<Upkeep> {
+    Arc::clone(&engine.upkeep)
 }
 
 #[test]

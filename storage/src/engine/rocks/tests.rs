@@ -293,7 +293,6 @@ fn a_flush_is_begun_while_writes_are_stopped() {
     }
 }
 
-/// RocksDB's own call does not report that a compaction failed.
 #[test]
 fn a_compaction_that_fails_counts() {
     let dir = tempfile::tempdir().unwrap();
@@ -310,6 +309,7 @@ fn a_compaction_that_fails_counts() {
             std::os::unix::fs::FileExt::write_all_at(&file, &[0; 1_000], 0).unwrap();
         }
     }
+    engine.write(&batch).unwrap();
     engine.compact().unwrap();
     assert!(engine.failed_jobs() > 0);
 }
