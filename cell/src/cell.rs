@@ -165,6 +165,12 @@ impl Cell {
         self.0.data_dir.verified_at()
     }
 
+    /// Internal. Returns when the last whole purge of deleted values began.
+    #[doc(hidden)]
+    pub fn purged_at(&self) -> Option<std::time::SystemTime> {
+        self.0.data_dir.purged_at()
+    }
+
     /// Returns raft-server's counters, for metrics.
     pub fn raft_metrics(&self) -> &raft::Metrics {
         self.0.raft.metrics()

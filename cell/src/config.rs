@@ -132,7 +132,7 @@ settings! {
         #[flag(Limits, "quota-backend-bytes", bytes())]
         pub quota_backend_bytes: i64 = 0,
         /// Free bytes on the disk below which writes are refused. Default: 256 MiB or a tenth of
-        /// the disk, whichever is less.
+        /// the disk, whichever is less, plus room to rewrite the data: about a twentieth of it.
         ///
         /// See [`disk`](crate::member::disk).
         #[flag(Limits, "disk-reserve-bytes", disk_reserve())]

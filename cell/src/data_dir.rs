@@ -11,6 +11,7 @@
 //! | `AHEAD` | since when this program has known a newer cluster version than the cell has |
 //! | `DEATHS` | the commands of the log that have ended this member, in raft-server's format |
 //! | `VERIFIED` | when the last whole check of the data began, in seconds since 1970 |
+//! | `PURGED` | the same for the last whole purge of deleted values |
 //! | `REVISIONS` | past revisions of the tenants, for `background/auto_compaction/saved.rs` |
 //! | `log/` | the raft log, in raft-server's format; with `--wal-dir` a link to it |
 //! | `state/` | the replicated state of all tenants, in storage's format |
@@ -83,6 +84,7 @@ const LOCK: &str = "LOCK";
 const DIFFERS: &str = "DIFFERS";
 const DAMAGED: &str = "DAMAGED";
 const VERIFIED: &str = "VERIFIED";
+const PURGED: &str = "PURGED";
 const LOG: &str = "log";
 const STATE: &str = "state";
 const IDENTITY: &str = "IDENTITY";
@@ -148,6 +150,7 @@ pub struct DataDir {
     earlier: Option<Written>,
     /// Not `parking_lot`'s lock, with which this type would not be `RefUnwindSafe`.
     verified_at: Mutex<SystemTime>,
+    purged_at: Mutex<Option<SystemTime>>,
     /// Closing it releases the lock.
     _lock: File,
 }
@@ -185,7 +188,8 @@ impl DataDir {
         };
 
         let verified_at = Mutex::new(read_verified_at(path));
-        let this = DataDir { path: path.to_path_buf(), identity, earlier, verified_at, _lock: lock };
+        let purged_at = Mutex::new(fs::read_to_string(path.join(PURGED)).ok().and_then(|text| parse_time(&text)));
+        let this = DataDir { path: path.to_path_buf(), identity, earlier, verified_at, purged_at, _lock: lock };
         for part in [this.log(), this.state()] {
             create_directories(&part, USUAL_DIRECTORY).map_err(io("create", &part))?;
         }
@@ -293,8 +297,22 @@ impl DataDir {
 
     pub(crate) fn mark_verified(&self, began: SystemTime) -> Result<(), DataDirError> {
         *self.verified_at.lock().unwrap_or_else(PoisonError::into_inner) = began;
-        let seconds = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        write_whole(&self.path, VERIFIED, &format!("{seconds}\n"))
+        self.write_time(VERIFIED, began)
+    }
+
+    /// Returns when the last whole purge began.
+    pub(crate) fn purged_at(&self) -> Option<SystemTime> {
+        *self.purged_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn mark_purged(&self, began: SystemTime) -> Result<(), DataDirError> {
+        *self.purged_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(began);
+        self.write_time(PURGED, began)
+    }
+
+    fn write_time(&self, name: &str, time: SystemTime) -> Result<(), DataDirError> {
+        let seconds = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        write_whole(&self.path, name, &format!("{seconds}\n"))
     }
 
     /// Internal. Returns whether a member has found that the data at `path` must not be served.
@@ -368,10 +386,14 @@ fn refuse_marked(directory: &Path) -> Result<(), DataDirError> {
 /// A time that cannot be read counts as long ago, so that the data is checked soon.
 fn read_verified_at(directory: &Path) -> SystemTime {
     let recorded = match fs::read_to_string(directory.join(VERIFIED)) {
-        Ok(text) => text.trim().parse().ok().and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds))),
+        Ok(text) => parse_time(&text),
         Err(_) => fs::metadata(directory.join(IDENTITY)).and_then(|made| made.modified()).ok(),
     };
     recorded.unwrap_or(UNIX_EPOCH)
+}
+
+fn parse_time(text: &str) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::from_secs(text.trim().parse().ok()?))
 }
 
 fn take_lock(directory: &Path) -> Result<File, DataDirError> {

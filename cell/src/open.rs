@@ -40,6 +40,7 @@ use crate::background::expired_leases::revoke_expired;
 use crate::background::kept_states::follow_kept_states;
 use crate::background::labelled_compaction::compact_labelled;
 use crate::background::leadership::follow_leadership;
+use crate::background::purge::purge_daily;
 use crate::background::short_replay::keep_replay_short;
 use crate::background::stalls::announce_stalls;
 use crate::background::supervision::end_on_failure;
@@ -259,6 +260,7 @@ impl Cell {
             let cell = weak();
             member.start_task(name, restarting(name, move || compact_old(cell.clone(), kept)));
         }
+        member.start_task("purge", purge_daily(weak()));
         if !config.data_checks.period.is_zero() {
             member.start_task("verify", verify_regularly(weak(), config.data_checks.period));
         }
@@ -547,11 +549,12 @@ fn open_member(
     let engine = Arc::new(open_engine(&data_dir.state(), &config.engine)?);
     // The member's own tasks share the supervisor of the engine's threads.
     let supervisor = engine.supervisor().clone();
-    engine.keep_free(disk.room_bytes());
+    disk.look_with(&engine);
 
     let Identity { member_id, cluster_id } = identity;
     let peers = Peers::new(config.peers(PeerIdentity { member_id, cluster_id }), runtime.clone());
     peers.limit_queues(memory.log_buffer_bytes());
+    peers.keep_free(disk.snapshot_kept_bytes());
     peers.set_members(&members);
     peers.set_names(bootstrap::names(config, &members));
 
@@ -647,7 +650,7 @@ fn open_member(
         promotions: Promotions::default(),
         comparisons,
         health: LastHealth::default(),
-        is_verifying: false.into(),
+        turns_taken: 0.into(),
         admin: std::sync::OnceLock::new(),
         hold: Hold::new(options.holds_version),
         attendance: Attendance::default(),

@@ -2,33 +2,51 @@
 //!
 //! The rules are in [`disk`].
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::member::disk;
 use crate::member::inner::Inner;
 
+/// Time for which a full disk must have had nothing to free before the log says so, and time until
+/// the log says it again.
+const HOPELESS_AFTER: Duration = Duration::from_secs(5);
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
 /// Reads the free space regularly. If the disk is full and this member leads, it hands leadership
 /// over.
 pub(crate) async fn watch_disk(cell: Weak<Inner>) {
-    let mut look = tokio::time::interval(disk::LOOK_PERIOD);
-    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-
     // If all disks are full, the next leader hands leadership on as well. The pause between two
     // attempts grows, because a leader has to lead for a while: otherwise no lease ends, and data
     // that could free space stays.
     let mut handed_over: Option<Instant> = None;
     let mut pause = disk::HAND_OVER_PERIOD;
-    loop {
-        look.tick().await;
+    let mut warning_at = Instant::now() + HOPELESS_AFTER;
+    while let Some(period) = cell.upgrade().map(|cell| cell.disk.look_period()) {
+        sleep(period).await;
         let Some(cell) = cell.upgrade() else { return };
 
-        cell.disk.look();
-        if !cell.disk.is_full() {
+        look(&cell).await;
+        // A disk that stays near its reserve is full every now and then.
+        if cell.disk.spare_bytes() > cell.disk.reserve_bytes() / 4 {
             handed_over = None;
             pause = disk::HAND_OVER_PERIOD;
+        }
+        if !cell.disk.is_full() || cell.store.engine().backlog().can_free {
+            warning_at = Instant::now() + HOPELESS_AFTER;
+        }
+        if !cell.disk.is_full() {
             continue;
+        }
+
+        if Instant::now() >= warning_at {
+            warning_at = Instant::now() + WARNING_PERIOD;
+            tracing::warn!(
+                missing_bytes = cell.disk.missing_bytes(),
+                "the disk is full, and nothing more can be freed: delete, move or compact a tenant, or enlarge the disk"
+            );
         }
 
         let status = cell.raft.status();
@@ -41,4 +59,17 @@ pub(crate) async fn watch_disk(cell: Weak<Inner>) {
             cell.raft.transfer_leadership(0);
         }
     }
+}
+
+async fn look(cell: &Arc<Inner>) {
+    let cell = Arc::clone(cell);
+    let compacting = Arc::clone(&cell.compacting).read_owned().await;
+    let looked = tenure_tasks::spawn_blocking("disk", move || {
+        cell.disk.look_with(cell.store.engine());
+        cell.peers.keep_free(cell.disk.snapshot_kept_bytes());
+        drop(cell);
+        drop(compacting);
+    });
+    // The runtime is ending, or the supervisor has the panic.
+    let _ = looked.await;
 }

@@ -17,6 +17,7 @@
 //! - `disk_watch.rs` moves leadership away while the disk is full;
 //! - `deleted_tenants.rs` releases the space of deleted tenants;
 //! - `kept_states.rs` tells the cell of skipped writes that this member has kept;
+//! - `purge.rs` removes deleted values from the disk every day, in a turn of `member_turns.rs`;
 //! - `short_replay.rs` makes the state durable every minute;
 //! - `stalls.rs` announces that the member makes no progress;
 //! - `supervision.rs` ends the member when one of these tasks has panicked;
@@ -45,6 +46,8 @@ pub(crate) mod expired_leases;
 pub(crate) mod kept_states;
 pub(crate) mod labelled_compaction;
 pub(crate) mod leadership;
+pub(crate) mod member_turns;
+pub(crate) mod purge;
 pub(crate) mod raise_rules;
 pub(crate) mod reclaim;
 pub(crate) mod short_replay;

@@ -24,6 +24,11 @@ async fn flush_every(period: Duration, cell: Weak<Inner>) {
             continue;
         }
 
+        // A flush that finds no room would end the member.
+        if !cell.store.engine().has_room_to_flush() {
+            continue;
+        }
+
         let store = cell.store.clone();
         match tenure_tasks::spawn_blocking("flush", move || store.make_durable()).await {
             Ok(Ok(())) => flushed_index = status.applied_index,

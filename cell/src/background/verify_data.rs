@@ -6,28 +6,24 @@
 //! check's own time included. The time of the last check is on disk, so restarts do not put the
 //! next one off.
 //!
-//! Members take turns, because they may share their storage. A member first says that it verifies,
-//! and then asks the others. So of two that begin at once, at least one sees the other and waits.
+//! Members take turns ([`member_turns`](super::member_turns)).
 //!
 //! What must hold: only damage stops the member. Failed reads count as damage only if they last,
 //! and only while all other members serve, so they stop one member at most. The copy keeps files
-//! that the engine has replaced meanwhile, so a check is given up when the disk is full.
+//! that the engine has replaced meanwhile, so a check is given up when the disk needs their room.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use futures::future::join_all;
-use prost::Message as _;
 use tenure_storage::{Fault, FaultKind, RocksEngine};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+use super::member_turns::{Turn, next_turn};
 use crate::member::disk;
 use crate::member::inner::Inner;
-use crate::proto::peer_call::Call;
-use crate::proto::{PeerAnswer, PeerCall, StateAsked};
+use crate::proto::PeerAnswer;
 
 /// Failed reads count as damage once so many checks in a row have met them, over so long a time.
 const UNREADABLE_CHECKS: u32 = 3;
@@ -76,11 +72,11 @@ impl Unreadable {
 
 pub(crate) async fn verify_regularly(cell: Weak<Inner>, period: Duration) {
     let mut unreadable = Unreadable::default();
-    while next_turn(&cell, period).await.is_some() {
+    while let Some(turn) = next_check(&cell, period).await {
         let began = SystemTime::now();
         let verified = tokio::select! {
             Some(verified) = verify(&cell) => verified,
-            () = disk_is_full(&cell) => continue,
+            () = room_is_needed(&cell) => continue,
         };
 
         let Some(member) = cell.upgrade() else { return };
@@ -88,8 +84,12 @@ pub(crate) async fn verify_regularly(cell: Weak<Inner>, period: Duration) {
 
         // A damaged member keeps its turn, so that no other one stops beside it for failed reads.
         let recorded = match verified {
-            Err(fault) if fault.is_damage() => return drop(member.report(fault)),
+            Err(fault) if fault.is_damage() => {
+                turn.keep();
+                return drop(member.report(fault));
+            }
             Err(fault) if is_lost => {
+                turn.keep();
                 let cause = format!("Corruption: unreadable for {} minutes: {fault}", UNREADABLE_TIME.as_secs() / 60);
                 return drop(member.report(Fault::Engine(cause).with_kind(FaultKind::Unreadable)));
             }
@@ -103,48 +103,19 @@ pub(crate) async fn verify_regularly(cell: Weak<Inner>, period: Duration) {
     }
 }
 
-/// Ends this member's turn. Waits until a check is due and no other member verifies. `None`: the
-/// member has stopped.
-async fn next_turn(cell: &Weak<Inner>, period: Duration) -> Option<()> {
-    let mut waits_since = None;
-    loop {
-        cell.upgrade()?.is_verifying.store(false, Ordering::SeqCst);
-        // Members that have started together would otherwise give way to each other every time.
-        let pause = (period / 8).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX).mul_f64(rand::random_range(0.5..1.0));
-        sleep(pause).await;
-
-        let member = cell.upgrade()?;
+/// Waits until a check is due and it is this member's turn. `None`: the member has stopped.
+async fn next_check(cell: &Weak<Inner>, period: Duration) -> Option<Turn> {
+    let is_due = |member: &Inner| {
         // A time in the future is that of a wrong clock.
-        let is_due = !member.data_dir.verified_at().elapsed().is_ok_and(|age| age < period / 2);
-        // A member that is not set up may not know the others yet.
-        if !is_due || member.disk.is_full() || !member.is_set_up.load(Ordering::Acquire) {
-            continue;
-        }
-
-        member.is_verifying.store(true, Ordering::SeqCst);
-        let is_taken = ask_others(&member).await.iter().flatten().any(|other| other.is_verifying);
-        if !is_taken || waits_since.get_or_insert_with(Instant::now).elapsed() >= TURN_WAIT_MAX {
-            return Some(());
-        }
-    }
+        let is_recent = member.data_dir.verified_at().elapsed().is_ok_and(|age| age < period / 2);
+        !is_recent && member.store.engine().may_hold(0)
+    };
+    next_turn(cell, (period / 8).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX), TURN_WAIT_MAX, is_due).await
 }
 
 async fn do_others_serve(member: &Inner) -> bool {
     let serves = |other: PeerAnswer| other.stall.is_empty() && !other.is_verifying;
-    ask_others(member).await.into_iter().all(|other| other.is_some_and(serves))
-}
-
-/// Returns the state of each other member. `None`: it has not answered.
-async fn ask_others(member: &Inner) -> Vec<Option<PeerAnswer>> {
-    let membership = member.store.membership();
-    let others = membership.members.iter().filter(|other| other.id != member.identity().member_id);
-    join_all(others.map(|other| ask(member, other.id))).await
-}
-
-async fn ask(member: &Inner, other: u64) -> Option<PeerAnswer> {
-    let question = PeerCall { call: Some(Call::State(StateAsked::default())) }.encode_to_vec().into();
-    let answer = member.peers.call(other, question, member.request_timeout).await.ok()?;
-    PeerAnswer::decode(answer).ok()
+    member.ask_others().await.into_iter().all(|other| other.is_some_and(serves))
 }
 
 /// Returns the result of a check. `None`: the member has stopped.
@@ -176,8 +147,11 @@ async fn verify(cell: &Weak<Inner>) -> Option<Result<(), Fault>> {
     }
 }
 
-async fn disk_is_full(cell: &Weak<Inner>) {
-    while cell.upgrade().is_some_and(|cell| !cell.disk.is_full()) {
+/// Returns once the files that were replaced since this call take more room than a check may hold.
+async fn room_is_needed(cell: &Weak<Inner>) {
+    let pinned_bytes = |cell: &Inner| cell.store.engine().backlog().pinned_bytes;
+    let before = cell.upgrade().map_or(0, |cell| pinned_bytes(&cell));
+    while cell.upgrade().is_some_and(|cell| cell.store.engine().may_hold(pinned_bytes(&cell).saturating_sub(before))) {
         sleep(disk::LOOK_PERIOD).await;
     }
 }

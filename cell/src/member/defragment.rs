@@ -11,34 +11,33 @@ use tokio::sync::Mutex;
 
 use crate::error::CellError;
 
-/// Starts at most one run at a time. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Defragmenter(Arc<Runs>);
+/// Starts at most one run at a time. A run's result `T` says whether it has rewritten everything.
+pub(crate) struct Defragmenter<T>(Arc<Runs<T>>);
 
-struct Runs {
-    /// Result of the last run: whether it rewrote everything. Locked during a run.
-    ended: Arc<Mutex<Result<bool, CellError>>>,
+struct Runs<T> {
+    /// Result of the last run. Locked during a run.
+    ended: Arc<Mutex<Result<T, CellError>>>,
     begun: AtomicU64,
 }
 
-impl Default for Defragmenter {
+impl<T> Default for Defragmenter<T> {
     fn default() -> Self {
-        Defragmenter(Arc::new(Runs { ended: Arc::new(Mutex::new(Ok(true))), begun: AtomicU64::new(0) }))
+        let ended = Arc::new(Mutex::new(Err(CellError::Stopped)));
+        Defragmenter(Arc::new(Runs { ended, begun: AtomicU64::new(0) }))
     }
 }
 
-impl Defragmenter {
-    /// Rewrites the files, or shares a run that began after this call. Returns whether everything
-    /// was rewritten.
+impl<T: Clone + Send + 'static> Defragmenter<T> {
+    /// Rewrites the files, or shares a run that began after this call.
     ///
     /// `prepare` waits for what the run needs. Its result rewrites the files on a blocking thread.
     ///
     /// # Errors
     /// The run's error; [`CellError::Stopped`] if the process is ending.
-    pub(crate) async fn run<P, R>(&self, prepare: P) -> Result<bool, CellError>
+    pub(crate) async fn run<P, R>(&self, prepare: P) -> Result<T, CellError>
     where
         P: Future<Output = R>,
-        R: FnOnce() -> Result<bool, CellError> + Send + 'static,
+        R: FnOnce() -> Result<T, CellError> + Send + 'static,
     {
         let arrived = self.0.begun.load(Ordering::Acquire);
         let mut ended = Arc::clone(&self.0.ended).lock_owned().await;

@@ -10,16 +10,17 @@
 //! - reports it: once in the log, in `/health`, in its status and in `/metrics`.
 //!
 //! The member still stores what the other members write, because it cannot refuse that. Below a
-//! quarter of the reserve it accepts no log entries from them either
+//! quarter of the reserve's fixed part it accepts no log entries from them either
 //! ([`Config::append_paused`](tenure_raft_server::Config::append_paused)), and lags until there is
 //! space.
 //!
-//! Writes are accepted again when a quarter more than the reserve is free. The gap keeps the member
-//! from switching to and fro.
+//! The reserve is also the room in which the engine frees dead values (docs/design/storage.md, "The
+//! disk's budget"). So the default reserve grows with the data. What the engine has borrowed of the
+//! reserve counts as free, and what it has yet to flush counts as used.
 //!
-//! The free bytes are read twice a second. If another program uses up the disk to the last byte in
-//! between, the member still stops. Its data is intact then, and it starts again when there is
-//! space.
+//! The free bytes are read twice a second, and more often near the reserve. If another program uses
+//! up the disk to the last byte in between, the member still stops. Its data is intact then, and it
+//! starts again when there is space.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,10 +28,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use tenure_storage::{Backlog, RocksEngine};
 use tenure_system::{Space, space};
 
-/// Default size of the reserve. On a small disk it is a tenth of the disk, if that is less.
+/// Default size of the reserve without data. On a small disk it is a tenth of the disk, if that is
+/// less.
 pub const RESERVE_BYTES_DEFAULT: u64 = 256 << 20;
+
+/// The default reserve takes no more than this part of the disk.
+const RESERVE_PART_MAX: u64 = 4;
+
+/// Writes are accepted again when this much more than the reserve is free. The gap keeps the member
+/// from switching to and fro, and is small, so that a small tenant's deletion is enough.
+const GAP_BYTES_MAX: u64 = 4 << 20;
+
+/// Bytes that clients may write between two looks. Within that of the reserve, looks are frequent.
+const NEAR_BYTES: u64 = 256 << 20;
+const NEAR_LOOK_PERIOD: Duration = Duration::from_millis(50);
 
 /// How often the free bytes are read.
 pub const LOOK_PERIOD: Duration = Duration::from_millis(500);
@@ -46,8 +60,12 @@ pub const HAND_OVER_PERIOD_MAX: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub struct Disk {
     path: PathBuf,
-    reserve_bytes: u64,
+    /// `None`: the reserve follows the data.
+    given_reserve_bytes: Option<u64>,
+    reserve_bytes: AtomicU64,
     free_bytes: AtomicU64,
+    /// The free bytes, as they count for clients' writes.
+    usable_bytes: AtomicU64,
     total_bytes: AtomicU64,
     is_full: AtomicBool,
     append_paused: Arc<AtomicBool>,
@@ -63,13 +81,15 @@ impl Disk {
         let Space { free_bytes, total_bytes } = space(path)?;
         let disk = Disk {
             path: path.to_path_buf(),
-            reserve_bytes: reserve_bytes.unwrap_or(RESERVE_BYTES_DEFAULT.min(total_bytes / 10)),
+            given_reserve_bytes: reserve_bytes,
+            reserve_bytes: AtomicU64::new(0),
+            usable_bytes: AtomicU64::new(free_bytes),
             free_bytes: AtomicU64::new(free_bytes),
             total_bytes: AtomicU64::new(total_bytes),
             is_full: AtomicBool::new(false),
             append_paused: Arc::default(),
         };
-        disk.judge(free_bytes);
+        disk.judge(free_bytes, 0, &Backlog::default());
         Ok(disk)
     }
 
@@ -95,35 +115,96 @@ impl Disk {
 
     /// Returns how many free bytes are kept from clients' writes.
     pub fn reserve_bytes(&self) -> u64 {
-        self.reserve_bytes
+        self.reserve_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns how many bytes must be free before a full member accepts clients' writes again.
     pub fn room_bytes(&self) -> u64 {
-        self.reserve_bytes.saturating_add(self.margin_bytes())
+        let reserve_bytes = self.reserve_bytes();
+        reserve_bytes.saturating_add(GAP_BYTES_MAX.min(reserve_bytes / 4))
     }
 
-    fn margin_bytes(&self) -> u64 {
-        self.reserve_bytes / 4
+    /// Internal. Returns how many more bytes a full member needs. 0 if the member is not full.
+    #[doc(hidden)]
+    pub fn missing_bytes(&self) -> u64 {
+        let missing_bytes = self.room_bytes().saturating_sub(self.usable_bytes.load(Ordering::Relaxed));
+        if self.is_full() { missing_bytes } else { 0 }
+    }
+
+    /// Returns how many bytes clients may still write.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes())
+    }
+
+    /// Returns what a raft snapshot must leave free. It may borrow from the reserve like the
+    /// engine's steps, because the state that it replaces goes afterwards.
+    pub(crate) fn snapshot_kept_bytes(&self) -> u64 {
+        self.reserve_bytes() / 3
+    }
+
+    /// Returns the time until the next look.
+    pub(crate) fn look_period(&self) -> Duration {
+        let is_near = !self.is_full() && self.spare_bytes() < NEAR_BYTES;
+        if is_near { NEAR_LOOK_PERIOD } else { LOOK_PERIOD }
     }
 
     /// Reads the free space again.
     pub fn look(&self) {
-        match space(&self.path) {
-            Ok(Space { free_bytes, total_bytes }) => {
-                self.total_bytes.store(total_bytes, Ordering::Relaxed);
-                self.judge(free_bytes);
-            }
-            Err(error) => tracing::warn!(%error, path = %self.path.display(), "look for room on the disk"),
+        if let Some(free_bytes) = self.read() {
+            self.judge(free_bytes, 0, &Backlog::default());
         }
     }
 
-    fn judge(&self, free_bytes: u64) {
-        let reserve_bytes = self.reserve_bytes;
+    /// Does the same for the disk of this engine, and tells the engine the reserve. Near the reserve
+    /// it looks at all the engine's files, so it must not be called on an async thread.
+    pub(crate) fn look_with(&self, engine: &RocksEngine) {
+        let backlog = engine.backlog();
+        let Some(mut free_bytes) = self.read() else { return };
+
+        let mut borrowed_bytes = 0;
+        if free_bytes.saturating_sub(backlog.unflushed_bytes) < self.room_bytes() {
+            borrowed_bytes = engine.borrowed_bytes();
+            // Files have come and gone meanwhile. The member changes its mind only if both readings
+            // say so.
+            let Some(later_bytes) = self.read() else { return };
+            free_bytes = if self.is_full() { free_bytes.min(later_bytes) } else { free_bytes.max(later_bytes) };
+        }
+
+        self.judge(free_bytes, borrowed_bytes, &backlog);
+        engine.keep_free(self.room_bytes());
+    }
+
+    /// Returns the free bytes.
+    fn read(&self) -> Option<u64> {
+        match space(&self.path) {
+            Ok(Space { free_bytes, total_bytes }) => {
+                self.total_bytes.store(total_bytes, Ordering::Relaxed);
+                Some(free_bytes)
+            }
+            Err(error) => {
+                tracing::warn!(%error, path = %self.path.display(), "look for room on the disk");
+                None
+            }
+        }
+    }
+
+    fn judge(&self, free_bytes: u64, borrowed_bytes: u64, backlog: &Backlog) {
+        let total_bytes = self.total_bytes();
+        let fixed_bytes = self.given_reserve_bytes.unwrap_or(RESERVE_BYTES_DEFAULT.min(total_bytes / 10));
+        let default_bytes = fixed_bytes.saturating_add(backlog.steps_bytes).min(total_bytes / RESERVE_PART_MAX);
+        let reserve_bytes = self.given_reserve_bytes.unwrap_or(default_bytes);
+        self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
+
+        // A member that accepts no entries cannot learn of a deletion, so this line stays low.
+        let flushed_free_bytes = free_bytes.saturating_sub(backlog.unflushed_bytes);
+        self.append_paused.store(flushed_free_bytes < fixed_bytes / 4, Ordering::Relaxed);
+
+        let usable_bytes = (free_bytes + borrowed_bytes).saturating_sub(backlog.unflushed_bytes);
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
-        self.append_paused.store(free_bytes < self.margin_bytes(), Ordering::Relaxed);
+        self.usable_bytes.store(usable_bytes, Ordering::Relaxed);
+
         let was_full = self.is_full();
-        let is_full = free_bytes < if was_full { self.room_bytes() } else { reserve_bytes };
+        let is_full = usable_bytes < if was_full { self.room_bytes() } else { reserve_bytes };
         self.is_full.store(is_full, Ordering::Relaxed);
         match (was_full, is_full) {
             (false, true) => {
@@ -146,7 +227,7 @@ mod tests {
         let disk = Disk::new(dir.path(), Some(1_000)).unwrap();
         let paused = disk.append_paused();
         let judge = |free_bytes| {
-            disk.judge(free_bytes);
+            disk.judge(free_bytes, 0, &Backlog::default());
             (disk.is_full(), paused.load(Ordering::Relaxed))
         };
         assert_eq!(judge(1_000), (false, false));
@@ -159,5 +240,40 @@ mod tests {
         assert!(disk.total_bytes() >= disk.free_bytes());
         assert!(disk.free_bytes() > 0 && (1..=RESERVE_BYTES_DEFAULT).contains(&disk.reserve_bytes()));
         assert!(Disk::new(&dir.path().join("nowhere"), None).is_err());
+    }
+
+    const MIB: u64 = 1 << 20;
+
+    fn disk_of(total_bytes: u64, reserve_bytes: Option<u64>) -> Disk {
+        let disk = Disk::new(Path::new("/"), reserve_bytes).unwrap();
+        disk.total_bytes.store(total_bytes, Ordering::Relaxed);
+        disk.judge(total_bytes, 0, &Backlog::default());
+        disk
+    }
+
+    #[test]
+    fn the_default_reserve_has_room_for_the_steps_of_the_engine() {
+        let reserve_mib = |total_mib: u64, given: Option<u64>, steps_mib: u64| {
+            let disk = disk_of(total_mib * MIB, given);
+            disk.judge(0, 0, &Backlog { steps_bytes: steps_mib * MIB, ..Backlog::default() });
+            disk.reserve_bytes() / MIB
+        };
+        assert_eq!(reserve_mib(1_000_000, None, 0), 256, "a large disk alone asks for no more");
+        assert_eq!(reserve_mib(100_000, None, 5_000), 5_256);
+        assert_eq!(reserve_mib(1_000, None, 300), 250);
+        assert_eq!(reserve_mib(100_000, Some(10 * MIB), 5_000), 10);
+    }
+
+    #[test]
+    fn borrowed_room_is_free_and_unflushed_writes_are_not() {
+        let disk = disk_of(100_000 * MIB, Some(300 * MIB));
+        let missing_mib = |free_mib: u64, borrowed_mib: u64, unflushed_mib: u64| {
+            let backlog = Backlog { unflushed_bytes: unflushed_mib * MIB, ..Backlog::default() };
+            disk.judge(free_mib * MIB, borrowed_mib * MIB, &backlog);
+            disk.missing_bytes() / MIB
+        };
+        assert_eq!(missing_mib(110, 200, 0), 0);
+        assert_eq!(missing_mib(310, 0, 20), 14);
+        assert_eq!(missing_mib(304, 0, 0), 0);
     }
 }

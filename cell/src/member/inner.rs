@@ -14,7 +14,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -98,8 +98,8 @@ pub(crate) struct Inner {
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) is_set_up: Arc<AtomicBool>,
     pub(crate) opened_at: Instant,
-    /// This member has its turn to verify its files, or asks for it.
-    pub(crate) is_verifying: AtomicBool,
+    /// The tasks that have a turn to verify or to purge this member's files, or ask for one.
+    pub(crate) turns_taken: AtomicU32,
     /// Weak, because the admin API holds the cell.
     pub(crate) admin: std::sync::OnceLock<std::sync::Weak<dyn AdminAnswers>>,
     /// This member was started with `--force-new-cluster`.
@@ -120,7 +120,7 @@ pub(crate) struct Inner {
     /// The unchanging parts of each tenant, by name. Every request looks them up. An entry is made
     /// at the first use.
     pub(crate) tenants: RwLock<HashMap<String, Arc<TenantParts>>>,
-    pub(crate) defragmenter: Defragmenter,
+    pub(crate) defragmenter: Defragmenter<Result<(), String>>,
     /// Read-locked by each job that rewrites the state's files. A cell that stops waits for the
     /// write lock.
     pub(crate) compacting: Arc<tokio::sync::RwLock<()>>,
@@ -419,27 +419,5 @@ impl Inner {
         }
         self.failure.report(fault.to_cause());
         fault.into()
-    }
-
-    /// Rewrites the engine's files without deleted data. Returns whether everything was rewritten.
-    /// If not, the data is as it was, and the log says why.
-    pub(crate) async fn defragment(&self) -> Result<bool, CellError> {
-        let prepare = async {
-            let store = self.store.clone();
-            let failure = self.failure.clone();
-            let compacting = Arc::clone(&self.compacting).read_owned().await;
-            move || {
-                // The engine does not return whether it has rewritten everything.
-                let failed_before = store.failed_engine_jobs();
-                let compacted = store.compact_engine().map(|()| store.failed_engine_jobs() == failed_before);
-                drop(store);
-                drop(compacting);
-                compacted.map_err(|fault| {
-                    failure.report(fault.to_cause());
-                    fault.into()
-                })
-            }
-        };
-        self.defragmenter.run(prepare).await
     }
 }

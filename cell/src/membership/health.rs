@@ -204,7 +204,7 @@ impl Inner {
             applied_index: status.applied_index,
             commit_index: status.commit_index,
             stall: stall_text.unwrap_or_default(),
-            is_verifying: self.is_verifying.load(Ordering::SeqCst),
+            is_verifying: self.turns_taken.load(Ordering::SeqCst) > 0,
             is_unconfirmed: stall == Some(Stall::Confirm),
             ..PeerAnswer::default()
         }

@@ -325,14 +325,17 @@ impl Tenant {
     /// [`CellError::Fault`] if a file could not be rewritten, most often because the disk is full.
     /// If the engine cannot go on at all, this member stops as well.
     pub async fn defragment(&self) -> Result<(), CellError> {
-        if self.rewrite_files().await? {
-            return Ok(());
-        }
-        Err(Fault::Engine("some files could not be rewritten".to_string()).into())
+        self.purge().await?.map_err(|cause| Fault::Engine(format!("some files could not be rewritten: {cause}")).into())
     }
 
     /// Does the same as [`Tenant::defragment`], but returns whether all files were rewritten.
     pub async fn rewrite_files(&self) -> Result<bool, CellError> {
+        Ok(self.purge().await?.is_ok())
+    }
+
+    /// Internal. Does the same, but returns why some files were not rewritten.
+    #[doc(hidden)]
+    pub async fn purge(&self) -> Result<Result<(), String>, CellError> {
         self.0.cell.defragment().await
     }
 

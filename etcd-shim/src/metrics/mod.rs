@@ -222,6 +222,8 @@ fn of_member(out: &mut String, cell: &Cell) {
 
 fn of_disk(out: &mut String, cell: &Cell) {
     let (disk, metrics) = (cell.disk(), cell.raft_metrics());
+    let backlog = cell.store().engine().backlog();
+    let purged = cell.purged_at().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok()).unwrap_or_default();
     metric_table! {
         out,
         gauge "tenure_disk_free_bytes" = disk.free_bytes(),
@@ -232,6 +234,16 @@ fn of_disk(out: &mut String, cell: &Cell) {
             "Bytes of the disk that are not given to clients: with fewer free, their writes are refused";
         gauge "tenure_disk_full" = u8::from(disk.is_full()),
             "1 while this member refuses writes to keep its reserve of the disk, else 0";
+        gauge "tenure_disk_missing_bytes" = disk.missing_bytes(),
+            "Bytes that must be freed before this member accepts writes again, else 0";
+        gauge "tenure_engine_dead_bytes" = backlog.dead_bytes,
+            "Bytes that deleted and compacted values may still take on the disk, at most";
+        gauge "tenure_engine_pending_compaction_bytes" = backlog.compaction_bytes,
+            "Bytes that the engine's compactions must rewrite to catch up with the writes";
+        gauge "tenure_engine_level0_files" = backlog.level0_files,
+            "Flushed files that wait for an engine compaction. From 12 on, bulk writes are slowed";
+        gauge "tenure_data_purged_timestamp_seconds" = purged.as_secs(),
+            "When the last whole purge of deleted values from this member's disk began, or 0 before the first";
     }
     histogram(
         out,

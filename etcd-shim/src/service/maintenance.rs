@@ -27,8 +27,7 @@ use crate::wire::to_proto;
 use tenure_cell::error::CellError;
 use tenure_cell::{DEFAULT_TENANT, Tenant};
 
-const NOT_REWRITTEN: &str =
-    "etcdserver: some files could not be rewritten: see if the disk of this member has room, and try again";
+const NOT_REWRITTEN: &str = "etcdserver: some files could not be rewritten";
 
 /// The Maintenance service.
 #[derive(Clone)]
@@ -147,8 +146,10 @@ impl MaintenanceService {
         // All tenants share the files. Only the operator's tenant may have them rewritten, because
         // others could do so as often as they like. They would gain nothing by it: compacted data
         // does not count against their quota.
-        if tenant.name() == DEFAULT_TENANT && !tenant.rewrite_files().await? {
-            return Err(Status::internal(NOT_REWRITTEN));
+        if tenant.name() == DEFAULT_TENANT
+            && let Err(cause) = tenant.purge().await?
+        {
+            return Err(Status::internal(format!("{NOT_REWRITTEN}: {cause}")));
         }
         Ok(Response::new(DefragmentResponse { header: None }))
     }
