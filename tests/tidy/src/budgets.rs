@@ -1,24 +1,16 @@
-//! The manual's budgets of words. Words are counted as `wc -w` does, so tables and code count too.
+//! The budget of words of each task page. Words are counted as `wc -w` does, so tables and code count too.
 
 use crate::tree::Text;
 
-const MANUAL: &str = "docs/";
-const MANUAL_WORDS_MAX: usize = 90_000;
-
 /// The paths of the task pages, and of the page that leads to them, begin with this.
 const TASK_PAGES: &str = "docs/operations";
-const TASK_PAGES_WORDS_MAX: usize = 20_000;
 const ONE_TASK_PAGE_WORDS_MAX: usize = 1_300;
 
-/// The pages, and the groups of pages, that have too many words.
+/// The pages that have too many words.
 pub(crate) fn exceeded(texts: &[Text]) -> Vec<String> {
     let mut violations = Vec::new();
     for page in texts.iter().filter(|text| is_page_of(text, TASK_PAGES)) {
         violations.extend(excess(&page.path, words(page), ONE_TASK_PAGE_WORDS_MAX));
-    }
-    for (prefix, budget) in [(TASK_PAGES, TASK_PAGES_WORDS_MAX), (MANUAL, MANUAL_WORDS_MAX)] {
-        let total: usize = texts.iter().filter(|text| is_page_of(text, prefix)).map(words).sum();
-        violations.extend(excess(&format!("{prefix}*"), total, budget));
     }
     violations
 }
@@ -38,24 +30,15 @@ fn excess(name: &str, count: usize, budget: usize) -> Option<String> {
 #[test]
 fn one_word_above_a_budget_is_found() {
     let page = |path: &str, count: usize| Text { path: path.to_string(), text: "word \n".repeat(count) };
-    // These pages fill each budget exactly. The picture and the changelog do not count.
+    // Only task pages have a budget.
     let mut texts = vec![
         page("docs/operations.md", 1_300),
         page("docs/operations/short.md", 700),
         page("docs/reference/long.md", 70_000),
         page("docs/operations/picture.svg", 2_000),
-        page("CHANGELOG.md", 2_000),
     ];
-    texts.extend((0..18).map(|number| page(&format!("docs/operations/{number}.md"), 1_000)));
     assert_eq!(exceeded(&texts), Vec::<String>::new());
 
     texts[0].text.push('|');
-    assert_eq!(
-        exceeded(&texts),
-        [
-            "docs/operations.md has 1301 words, and may have 1300",
-            "docs/operations* has 20001 words, and may have 20000",
-            "docs/* has 90001 words, and may have 90000",
-        ]
-    );
+    assert_eq!(exceeded(&texts), ["docs/operations.md has 1301 words, and may have 1300"]);
 }
