@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} has not checked its data for rot in two days.
           description: Its log has the reason, unless --corrupt-check-time has turned the check off. Operations, "When a member's data is damaged".
+      - alert: TenureDataNotPurged
+        expr: time() - tenure_data_purged_timestamp_seconds{job=~".*tenure.*"} > 2 * 86400
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.instance }} has not purged deleted values from its disk in two days.
+          description: Its log has the reason. Reference, "When deleted data leaves the disk".
       - alert: TenureMembersDiffer
         expr: max without (instance, pod) (tenure_data_differences{job=~".*tenure.*"}) > 0
         labels: {severity: critical}
@@ -146,7 +153,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} is full; it refuses writes.
-          description: Free disk space, or compact tenants. No restart is needed. Operations, "When the disk is full".
+          description: Free what tenure_disk_missing_bytes says, by deleting, moving or compacting tenants. No restart is needed. Operations, "When the disk is full".
       - alert: TenureDiskAlmostFull
         expr: >-
           tenure_disk_free_bytes{job=~".*tenure.*"}
