@@ -41,8 +41,8 @@ else
   wait
 fi
 
-# A machine may be unable to cut the power, which must not pass for a test of it.
-grep -hoE 'no power was cut: .*' "$LOGS"/* | sort -u | sed 's/^/SKIPPED: /'
+# A machine may be unable to cut the power or to mount a disk, which must not pass for a test of it.
+grep -hoE '(no power was cut|no disk was filled): .*' "$LOGS"/* | sort -u | sed 's/^/SKIPPED: /'
 echo "Tests that did not run: $(cat "$LOGS"/* | grep -c -e '--- SKIP: ')"
 echo "The slowest tests, of those in $LOGS:"
 sed -nE 's/^ *--- (PASS|FAIL): (.*) \((.*)s\)$/\3 s\t\2/p' "$LOGS"/* | sort -rn | sed -n 1,20p
