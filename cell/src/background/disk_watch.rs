@@ -11,8 +11,8 @@ use crate::member::disk;
 use crate::member::inner::Inner;
 
 /// Time for which a full disk must have had nothing to free before the log says so, and time until
-/// the log says it again.
-const HOPELESS_AFTER: Duration = Duration::from_secs(5);
+/// the log says it again. A deleted tenant first waits some seconds for the backup.
+const HOPELESS_AFTER: Duration = Duration::from_secs(15);
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
 /// Reads the free space regularly. If the disk is full and this member leads, it hands leadership

@@ -172,6 +172,11 @@ impl Disk {
 
         self.judge(free_bytes, borrowed_bytes, &backlog);
         engine.keep_free(self.room_bytes());
+
+        // Writes in memory count with their whole size, which a flush may reduce.
+        if backlog.unflushed_bytes > self.spare_bytes().max(GAP_BYTES_MAX) {
+            engine.flush_early();
+        }
     }
 
     /// Returns the free bytes.

@@ -109,9 +109,6 @@ pub struct Backlog {
     pub can_free: bool,
 }
 
-/// Less is not worth an early flush.
-const EARLY_FLUSH_BYTES_MIN: u64 = 2 << 20;
-
 /// RocksDB's words for a change of options that is in force, although it is in no file.
 const UNSAVED_OPTIONS: &str = "Unable to persist options";
 
@@ -220,11 +217,13 @@ impl RocksEngine {
     pub fn keep_free(&self, bytes: u64) {
         self.upkeep.budget.reserve_bytes.store(bytes, Ordering::Relaxed);
         self.upkeep.admit_compactions();
+    }
 
-        // Writes in memory count with their whole size, which a flush may reduce.
-        let unflushed_bytes = self.current().unflushed_bytes();
-        let may_wait = unflushed_bytes < EARLY_FLUSH_BYTES_MIN || self.upkeep.room().may_hold(unflushed_bytes);
-        if !may_wait && self.has_room_to_flush() {
+    /// Internal. Begins a flush for the sake of the disk's room, unless that would crowd level 0.
+    #[doc(hidden)]
+    pub fn flush_early(&self) {
+        let current = self.current();
+        if !current.is_flushing() && !current.is_level0_crowded() && self.has_room_to_flush() {
             self.flusher.ask();
         }
     }
@@ -256,12 +255,13 @@ impl RocksEngine {
         let (table_bytes, blob_bytes) = (current.table_bytes(), current.blob_bytes());
         let garbage_bytes = current.garbage_bytes();
         let unflushed_bytes = current.unflushed_bytes();
-        let data_bytes = table_bytes + blob_bytes + unflushed_bytes;
+        // The reserve must not grow while a round has some values twice.
+        let copied_bytes = self.upkeep.budget.copied_bytes.load(Ordering::Relaxed);
+        let data_bytes = (table_bytes + blob_bytes + unflushed_bytes).saturating_sub(copied_bytes);
 
-        let deaths = self.upkeep.deaths.lock();
-        let has_work = garbage_bytes > 0 || deaths.unmerged().is_any();
-        let dead_bytes = deaths.with_kept().bytes_in(table_bytes, blob_bytes.saturating_sub(garbage_bytes));
-        drop(deaths);
+        let dead = self.upkeep.deaths.lock().with_kept();
+        let dead_bytes = dead.bytes_in(table_bytes, blob_bytes.saturating_sub(garbage_bytes));
+        let has_work = garbage_bytes > 0 || dead.is_any();
 
         Backlog {
             dead_bytes: dead_bytes + garbage_bytes,
@@ -333,7 +333,7 @@ impl RocksEngine {
         let mut free = || {
             self.drop_files(lower, upper, VIEWS_PATIENCE)?;
             let horizon = merge::horizon(&mut pass)?;
-            merge::merge(&mut pass, horizon, Some((lower, upper)))?;
+            merge::merge_range(&mut pass, horizon, lower, upper)?;
             if horizon.has_older_view { Err(PurgeError::Views) } else { Ok(()) }
         };
         free().inspect_err(|_| self.upkeep.deaths.lock().add(dead))

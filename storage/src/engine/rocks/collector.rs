@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tenure_tasks::Supervisor;
 
 use super::database::Database;
-use super::merge::{horizon, merge_all};
+use super::merge::{horizon, merge_all, merge_files};
 use super::pass::{Pace, Pass, PurgeError};
 use super::price::{Wanted, cost_of_tables};
 use super::relocate::relocate;
@@ -54,7 +54,7 @@ impl Collector {
         self.worker.ask();
     }
 
-    /// Returns whether the last attempt has left its work unfinished.
+    /// Returns whether the last attempt has failed for a reason that does not pass by itself.
     pub(super) fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed)
     }
@@ -93,7 +93,8 @@ impl Looks {
         let mut pause = LOOK;
         while asked.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
             let failure = self.look(&goes_on).err().filter(|error| !matches!(error, PurgeError::Interrupted));
-            self.is_stuck.store(failure.is_some(), Ordering::Relaxed);
+            let is_stuck = matches!(failure, Some(PurgeError::NoRoom { .. } | PurgeError::Fault(_)));
+            self.is_stuck.store(is_stuck, Ordering::Relaxed);
             pause = if failure.is_some() { PAUSE_AFTER_FAILURE } else { LOOK };
 
             if let Some(error) = failure
@@ -118,9 +119,7 @@ impl Looks {
 
         // RocksDB's own compaction is too large for the disk, and writes would soon wait for it.
         if failures != self.merged_at_failures {
-            let mut pass = Pass::new(&upkeep, Pace::Full, goes_on);
-            let horizon = horizon(&mut pass)?;
-            merge_all(&mut pass, horizon)?;
+            merge_files(&mut Pass::new(&upkeep, Pace::Full, goes_on))?;
             self.merged_at_failures = database.failed_jobs();
         }
 
@@ -134,10 +133,17 @@ impl Looks {
             _ => return Ok(()),
         };
 
-        let mut pass = Pass::new(&upkeep, pace, goes_on);
+        // The next look then does RocksDB's work first.
+        let is_engine_stuck = || database.is_level0_crowded() && database.failed_jobs() != self.merged_at_failures;
+        let goes_on = || goes_on() && !is_engine_stuck();
+        let mut pass = Pass::new(&upkeep, pace, &goes_on);
+
         let horizon = horizon(&mut pass)?;
         merge_all(&mut pass, horizon)?;
-        if relocation.is_some() { relocate(&mut pass, wanted) } else { Ok(()) }
+        if relocation.is_some() {
+            relocate(&mut pass, wanted)?;
+        }
+        if horizon.has_older_view { Err(PurgeError::Views) } else { Ok(()) }
     }
 }
 

@@ -17,6 +17,7 @@ use super::native::{self, FileManager};
 use super::newest::NewestVersions;
 use super::options::{RocksOptions, database_options, families};
 use super::rewrite::WriteGate;
+use super::throttle::FILES_OF_BULK;
 use super::verify::find_blob_files;
 use crate::engine::batch::{Batch, Family};
 use crate::engine::removal::Remover;
@@ -179,6 +180,11 @@ impl Database {
     /// Returns the files in level 0 of the family that has the most.
     pub(super) fn level0_files(&self) -> u64 {
         self.of_all(c"rocksdb.num-files-at-level0").into_iter().max().unwrap_or(0)
+    }
+
+    /// Returns whether RocksDB's own compactions are so far behind that writes are slowed.
+    pub(super) fn is_level0_crowded(&self) -> bool {
+        self.level0_files() >= FILES_OF_BULK
     }
 
     /// Returns a property of each family.

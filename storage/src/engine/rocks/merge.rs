@@ -22,12 +22,18 @@ const WORK_OF_REPETITION: Duration = Duration::from_secs(200);
 #[derive(Clone, Copy)]
 pub(super) struct Horizon {
     deaths: DeathMark,
-    /// The last write.
-    sequence: u64,
-    /// The highest number of a table.
-    table: u64,
-    /// True if a view from before that write was still open.
+    bounds: Bounds,
+    /// True if a view from before the last write was still open.
     pub(super) has_older_view: bool,
+}
+
+/// Which tables a merge takes.
+#[derive(Clone, Copy)]
+struct Bounds {
+    /// Above the last level, those with this write or an earlier one.
+    sequence: u64,
+    /// In the last level, those up to this number that may have kept rows for a view.
+    table: u64,
 }
 
 /// Makes all writes durable, and waits a while for the views that are older.
@@ -35,6 +41,15 @@ pub(super) fn horizon(pass: &mut Pass<'_>) -> Result<Horizon, PurgeError> {
     let missing_bytes = pass.upkeep.missing_for_flush();
     if missing_bytes > 0 {
         return Err(PurgeError::NoRoom { missing_bytes });
+    }
+
+    // RocksDB holds a flush back while level 0 is crowded, and may have no room to relieve it.
+    if pass.database.is_level0_crowded() {
+        match merge_files(pass) {
+            // A step further down has no room, and the flush may bring the tombstones that make some.
+            Err(PurgeError::NoRoom { .. }) if !pass.database.is_level0_crowded() => {}
+            merged => merged?,
+        }
     }
 
     let deaths = pass.upkeep.deaths.lock().mark();
@@ -49,25 +64,40 @@ pub(super) fn horizon(pass: &mut Pass<'_>) -> Result<Horizon, PurgeError> {
     }
 
     let has_older_view = pass.database.has_view_before(sequence)?;
+    Ok(Horizon { deaths, bounds: Bounds { sequence, table: newest_table(pass) }, has_older_view })
+}
+
+fn newest_table(pass: &Pass<'_>) -> u64 {
     let families = Family::ALL.map(|family| pass.database.levels(family));
-    let table = families.iter().flat_map(Levels::all).map(|table| table.number).max().unwrap_or(0);
-    Ok(Horizon { deaths, sequence, table, has_older_view })
+    families.iter().flat_map(Levels::all).map(|table| table.number).max().unwrap_or(0)
+}
+
+/// Brings the present tables to the last level, in place of RocksDB's own compactions. It waits for
+/// no flush and no view, and so promises nothing about deleted rows.
+pub(super) fn merge_files(pass: &mut Pass<'_>) -> Result<(), PurgeError> {
+    let bounds = Bounds { sequence: pass.database.db.latest_sequence_number(), table: 0 };
+    merge(pass, bounds, None)
+}
+
+/// Merges the tables that have keys of a range.
+pub(super) fn merge_range(pass: &mut Pass<'_>, horizon: Horizon, lower: &[u8], upper: &[u8]) -> Result<(), PurgeError> {
+    merge(pass, horizon.bounds, Some((lower, upper)))
 }
 
 /// Merges all tables, and counts what had died as merged.
 pub(super) fn merge_all(pass: &mut Pass<'_>, horizon: Horizon) -> Result<(), PurgeError> {
-    merge(pass, horizon, None)?;
-    pass.upkeep.deaths.lock().note_merged(horizon.deaths, horizon.has_older_view.then_some(horizon.sequence));
+    merge(pass, horizon.bounds, None)?;
+    pass.upkeep.deaths.lock().note_merged(horizon.deaths, horizon.has_older_view.then_some(horizon.bounds.sequence));
     Ok(())
 }
 
 /// Merges the tables that have keys of a range, or else all tables.
-pub(super) fn merge(pass: &mut Pass<'_>, horizon: Horizon, range: Option<(&[u8], &[u8])>) -> Result<(), PurgeError> {
+fn merge(pass: &mut Pass<'_>, bounds: Bounds, range: Option<(&[u8], &[u8])>) -> Result<(), PurgeError> {
     // A step that finds no room is tried again after the others, because those may free some.
     loop {
         let mut tally = Tally::default();
         for family in Family::ALL {
-            let merge = FamilyMerge { family, horizon, range, too_large: BTreeSet::new(), last_cut: None };
+            let merge = FamilyMerge { family, bounds, range, too_large: BTreeSet::new(), last_cut: None };
             merge.run(pass, &mut tally)?;
         }
 
@@ -91,7 +121,7 @@ struct Tally {
 
 struct FamilyMerge<'a> {
     family: Family,
-    horizon: Horizon,
+    bounds: Bounds,
     range: Option<(&'a [u8], &'a [u8])>,
     /// The numbers of the tables whose steps have found no room.
     too_large: BTreeSet<u64>,
@@ -133,9 +163,9 @@ impl FamilyMerge<'_> {
 
     fn is_due(&self, table: &Table) -> bool {
         let has_old_rows = if table.level == LAST_LEVEL {
-            table.newest_sequence > 0 && table.number <= self.horizon.table
+            table.newest_sequence > 0 && table.number <= self.bounds.table
         } else {
-            table.oldest_sequence <= self.horizon.sequence
+            table.oldest_sequence <= self.bounds.sequence
         };
         let is_in_range = self.range.is_none_or(|(lower, upper)| table.overlaps(lower, upper));
         has_old_rows && is_in_range && !self.too_large.contains(&table.number)

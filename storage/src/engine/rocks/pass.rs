@@ -33,7 +33,7 @@ const GROWTH_MAX: u64 = 2;
 pub enum PurgeError {
     #[error("the disk lacks {} MiB to rewrite its files: enlarge it, or remove other files", .missing_bytes.div_ceil(1 << 20))]
     NoRoom { missing_bytes: u64 },
-    #[error("a long read, such as a snapshot or the backup, still needs deleted values: try again when it has ended")]
+    #[error("a long read, such as a snapshot or the backup, still needs deleted values: they can go when it has ended")]
     Views,
     /// The engine stops, or a copy has replaced its data.
     #[error("the member stops, or has taken a raft snapshot: try again")]

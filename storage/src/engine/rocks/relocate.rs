@@ -8,7 +8,6 @@
 //! leaves less work, and never more.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use super::blobs::{BlobFile, Pointer};
 use super::levels::{LAST_LEVEL, Step, Table};
@@ -42,10 +41,9 @@ pub(super) fn relocate(pass: &mut Pass<'_>, wanted: Wanted) -> Result<(), PurgeE
             return if is_any_kept { Err(PurgeError::Views) } else { Ok(()) };
         }
 
-        let numbers = files_of_round(pass, &chosen)?;
-        let result = empty(pass, &numbers);
-        pass.upkeep.budget.copied_bytes.store(0, Ordering::Relaxed);
-        result?;
+        let files = files_of_round(pass, &chosen)?;
+        let numbers = files.iter().map(|file| file.number).collect();
+        pass.upkeep.with_round(files, || empty(pass, &numbers))?;
         emptied.extend(numbers);
         pass.rest()?;
     }
@@ -78,29 +76,29 @@ fn settled_files(pass: &mut Pass<'_>) -> Result<BTreeSet<u64>, PurgeError> {
     }
 }
 
-/// Returns the numbers of the first files whose values fit, beside the rewrite of one table.
-fn files_of_round(pass: &Pass<'_>, chosen: &[BlobFile]) -> Result<BTreeSet<u64>, PurgeError> {
+/// Returns the first files whose values fit, beside the rewrite of one table.
+fn files_of_round(pass: &Pass<'_>, chosen: &[BlobFile]) -> Result<Vec<BlobFile>, PurgeError> {
     let levels = pass.database.levels(Family::Kv);
     let with_pointers = levels.at(LAST_LEVEL).iter().filter(|table| table.oldest_blob_file.is_some());
     let table_bytes = with_pointers.map(|table| table.bytes).max().unwrap_or(0);
     let wanted_bytes = live_bytes(chosen).min(ROUND_BYTES_MIN.max(cost_of_tables(pass.database.table_bytes())));
     let room = pass.upkeep.room_for(table_bytes + wanted_bytes);
 
-    let mut numbers = BTreeSet::new();
+    let mut files = Vec::new();
     let mut round_bytes = 0;
     for file in chosen {
         let fits = table_bytes + round_bytes + file.live_bytes() <= room.step_bytes();
         if fits && round_bytes <= wanted_bytes {
-            numbers.insert(file.number);
+            files.push(*file);
             round_bytes += file.live_bytes();
         }
     }
 
-    if numbers.is_empty() {
+    if files.is_empty() {
         let least_bytes = chosen.iter().map(BlobFile::live_bytes).min().unwrap_or(0);
         return Err(PurgeError::NoRoom { missing_bytes: room.missing_for(table_bytes + least_bytes) });
     }
-    Ok(numbers)
+    Ok(files)
 }
 
 /// Goes through the last level once, in the order of its keys.
@@ -116,11 +114,12 @@ fn empty(pass: &mut Pass<'_>, files: &BTreeSet<u64>) -> Result<(), PurgeError> {
 
         if !values.keys.is_empty() {
             match pass.run(Family::Kv, &step, &values.keys, values.bytes)? {
-                Outcome::Done => pass.upkeep.budget.copied_bytes.fetch_add(values.bytes, Ordering::Relaxed),
+                Outcome::Done => {}
                 Outcome::Outdated => continue,
                 Outcome::NoRoom { missing_bytes } => return Err(PurgeError::NoRoom { missing_bytes }),
-            };
-            if !pass.database.blob_files()?.iter().any(|file| files.contains(&file.number)) {
+            }
+            let is_any_left = pass.upkeep.count_copies()?;
+            if !is_any_left {
                 return Ok(());
             }
         }

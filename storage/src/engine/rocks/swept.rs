@@ -9,7 +9,6 @@ use super::database::{fault, is_shutdown};
 use super::options::memtable_bytes;
 use super::rewrite::{PieceSize, RangePiece};
 use super::sweep::Swept;
-use super::throttle::FILES_OF_BULK;
 use super::upkeep::Upkeep;
 use crate::engine::batch::Family;
 use crate::error::Fault;
@@ -20,8 +19,7 @@ const FLUSH_BYTES_MIN: u64 = 256 << 10;
 impl Swept for Arc<Upkeep> {
     fn is_behind(&self) -> bool {
         let current = self.current();
-        current.level0_files() >= FILES_OF_BULK
-            || current.of_all(c"rocksdb.num-immutable-mem-table").iter().any(|tables| *tables > 0)
+        current.is_level0_crowded() || current.is_flushing()
     }
 
     fn has_room(&self) -> bool {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::blobs;
+use super::blobs::{self, BlobFile};
 use super::database::{Database, admitted_inputs};
 use super::deaths::Deaths;
 use super::directory::{bytes_of, data_files};
@@ -33,6 +33,8 @@ pub(super) struct Upkeep {
     /// The passes for which somebody waits. No pass rests meanwhile, because those may wait for it.
     pub(super) awaited_passes: AtomicU32,
     running_step: Mutex<StepSize>,
+    /// The blob files that a round of relocation empties, as they were at its beginning.
+    round: Mutex<Vec<BlobFile>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -54,6 +56,7 @@ impl Upkeep {
             one_relocation: Mutex::new(()),
             awaited_passes: AtomicU32::new(0),
             running_step: Mutex::default(),
+            round: Mutex::default(),
         }
     }
 
@@ -112,6 +115,35 @@ impl Upkeep {
         result
     }
 
+    /// Runs a round that empties these blob files.
+    pub(super) fn with_round<T>(&self, files: Vec<BlobFile>, round: impl FnOnce() -> T) -> T {
+        *self.round.lock() = files;
+        let result = round();
+
+        let mut files = self.round.lock();
+        files.clear();
+        self.budget.copied_bytes.store(0, Ordering::Relaxed);
+        result
+    }
+
+    /// Counts what the round has copied out of files that are still there. A file goes with its last
+    /// value, and its copies are held no longer then. Returns whether any file is left.
+    pub(super) fn count_copies(&self) -> Result<bool, Fault> {
+        let round = self.round.lock();
+        if round.is_empty() {
+            return Ok(false);
+        }
+
+        let present = self.current().blob_files()?;
+        let copied_from = |before: &BlobFile| {
+            let now = present.get(present.binary_search_by_key(&before.number, |file| file.number).ok()?)?;
+            Some(before.live_bytes().saturating_sub(now.live_bytes()))
+        };
+        let copied: Vec<u64> = round.iter().filter_map(copied_from).collect();
+        self.budget.copied_bytes.store(copied.iter().sum(), Ordering::Relaxed);
+        Ok(!copied.is_empty())
+    }
+
     /// Returns the bytes that upkeep holds now, and will give back. It looks at every file, and
     /// releases those that wait.
     pub(super) fn held_bytes(&self) -> u64 {
@@ -120,6 +152,8 @@ impl Upkeep {
         let present_bytes = data_files(current.db.path()).map_or(0, |files| bytes_of(&files));
         let unowned_bytes = present_bytes.saturating_sub(owned_before.min(current.file_bytes()));
 
+        // The last count stands if RocksDB does not describe its files.
+        let _ = self.count_copies();
         self.remover.release_all();
         unowned_bytes + self.room().held_bytes
     }

@@ -224,6 +224,23 @@ fn the_collector_takes_over_a_compaction_that_is_too_large() {
     put(&engine, key(0, 0), 1_000);
 }
 
+/// RocksDB holds a flush back from 35 files on, until one of its own compactions has ended.
+#[test]
+fn a_purge_relieves_a_crowded_level_0_before_it_flushes() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = old_engine(dir.path());
+    set_kv(&engine, &[("level0_file_num_compaction_trigger", "1000"), ("level0_slowdown_writes_trigger", "1000")]);
+    for number in 0..20 {
+        put(&engine, key(0, number), 1_000);
+        engine.flush().unwrap();
+    }
+
+    put(&engine, key(1, 0), 1_008);
+    assert!(engine.purge(Pace::Full, &|| engine.current().level0_files() > 0).is_err());
+    assert_eq!(engine.current().level0_files(), 0);
+    assert_eq!(engine.durable_get(Family::Kv, &key(1, 0)).unwrap().unwrap().len(), 1_000, "nothing is flushed yet");
+}
+
 #[test]
 fn an_interrupted_purge_copies_no_value_twice() {
     let dir = tempfile::tempdir().unwrap();
@@ -249,6 +266,7 @@ fn what_a_view_has_kept_goes_when_the_view_has_ended() {
     reclaim(&engine, key(3, 100), LARGE_BYTES);
     engine.keep_free(u64::MAX >> 2);
     assert!(matches!(engine.purge(Pace::Full, &|| true), Err(PurgeError::Views)));
+    assert!(engine.backlog().can_free, "nobody has to delete more");
     assert_eq!(view.get(Family::Kv, &key(3, 100)).unwrap(), Some(value(&key(3, 100), LARGE_BYTES)));
 
     drop(view);
@@ -270,6 +288,28 @@ fn files_that_a_copy_keeps_count_as_borrowed() {
 
     std::fs::remove_dir_all(dir.path().join("copy")).unwrap();
     until("the files to go", || engine.borrowed_bytes() < 100_000);
+}
+
+/// Otherwise clients would get that room twice, and write far into the reserve.
+#[test]
+fn the_copies_from_a_file_that_has_gone_are_not_borrowed() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path(), &SMALL);
+    // Each tenant has files of its own, so those go one after the other.
+    for tenant in 0..20 {
+        (0..100).for_each(|number| put(&engine, key(tenant, number), if number < 95 { 1_000 } else { LARGE_BYTES }));
+        engine.flush().unwrap();
+    }
+    purge(&engine);
+    (0..20).for_each(|tenant| reclaim(&engine, key(tenant, 99), LARGE_BYTES));
+
+    let most_bytes = AtomicU64::new(0);
+    let look = || {
+        most_bytes.fetch_max(engine.upkeep.room().held_bytes, Ordering::Relaxed);
+        true
+    };
+    engine.purge(Pace::Full, &look).unwrap();
+    assert!(most_bytes.into_inner() < engine.blob_bytes() / 4);
 }
 
 /// RocksDB's own wait may end with the earlier flush.
