@@ -10,6 +10,7 @@ use tenure_storage::Pace;
 use tokio::time::{Instant, sleep};
 
 use super::member_turns::next_turn;
+use crate::member::defragment::Purged;
 use crate::member::inner::Inner;
 
 /// Time after which a purge is due, and its longest wait for a turn. Together they are within a day.
@@ -20,6 +21,7 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(3 * 3_600);
 const FIRST: Duration = Duration::from_secs(3_600);
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
+const LOG_PAUSE: Duration = Duration::from_secs(30);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10 * 60);
 
 pub(crate) async fn purge_daily(cell: Weak<Inner>) {
@@ -33,8 +35,23 @@ pub(crate) async fn purge_daily(cell: Weak<Inner>) {
         // The purge says itself why it has failed.
         let purged = tenure_tasks::spawn_blocking("purge", purge).await;
         drop(turn);
-        if !matches!(purged, Ok(Ok(Ok(())))) {
-            sleep(PAUSE_AFTER_FAILURE).await;
+        match purged {
+            Ok(Ok(Purged::Whole)) => {}
+            Ok(Ok(Purged::ExceptLog { began })) => finish_log(&cell, began).await,
+            Ok(Ok(Purged::Failed(_)) | Err(_)) | Err(_) => sleep(PAUSE_AFTER_FAILURE).await,
+        }
+    }
+}
+
+/// Repeats the purge of the log alone, until it succeeds or the next whole purge is due.
+async fn finish_log(cell: &Weak<Inner>, began: SystemTime) {
+    while began.elapsed().is_ok_and(|age| age < PERIOD) {
+        sleep(LOG_PAUSE).await;
+        let Some(member) = cell.upgrade() else { return };
+        if member.purge_log().await {
+            // Fails only if the member stops.
+            let _ = member.on_own_disk(move |member| Ok(member.finish_purge(began))).await;
+            return;
         }
     }
 }

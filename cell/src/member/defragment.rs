@@ -6,10 +6,23 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 
 use tokio::sync::Mutex;
 
 use crate::error::CellError;
+
+/// How far a purge has come.
+#[derive(Clone, Debug)]
+pub(crate) enum Purged {
+    Whole,
+    /// The engine's files are purged as of this time, and the log is not.
+    ExceptLog {
+        began: SystemTime,
+    },
+    /// Deleted values have stayed in the engine's files, for this reason.
+    Failed(String),
+}
 
 /// Starts at most one run at a time. A run's result `T` says whether it has rewritten everything.
 pub(crate) struct Defragmenter<T>(Arc<Runs<T>>);

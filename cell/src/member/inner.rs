@@ -41,7 +41,7 @@ use crate::fairness::write_window::{InWindow, WriteLines, further_operations_byt
 use crate::ids;
 use crate::member::attendance::Attendance;
 use crate::member::comparisons::Comparisons;
-use crate::member::defragment::Defragmenter;
+use crate::member::defragment::{Defragmenter, Purged};
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
 use crate::member::health::LastHealth;
@@ -120,7 +120,7 @@ pub(crate) struct Inner {
     /// The unchanging parts of each tenant, by name. Every request looks them up. An entry is made
     /// at the first use.
     pub(crate) tenants: RwLock<HashMap<String, Arc<TenantParts>>>,
-    pub(crate) defragmenter: Defragmenter<Result<(), String>>,
+    pub(crate) defragmenter: Defragmenter<Purged>,
     /// Read-locked by each job that rewrites the state's files. A cell that stops waits for the
     /// write lock.
     pub(crate) compacting: Arc<tokio::sync::RwLock<()>>,

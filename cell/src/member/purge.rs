@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use tenure_storage::{Fault, Pace, PurgeError};
 use tokio::time::{Instant, sleep};
 
+use super::defragment::Purged;
 use super::inner::Inner;
 use crate::error::CellError;
 
@@ -18,53 +19,68 @@ use crate::error::CellError;
 const LOG_PATIENCE: Duration = Duration::from_secs(3);
 const LOG_LOOK: Duration = Duration::from_millis(200);
 
-/// The outer error: the member stops. The inner one says why deleted values have stayed.
-pub(crate) type Purged = Result<Result<(), String>, CellError>;
-
 impl Inner {
-    /// Purges the log. Returns the rest of the purge, which blocks for long.
-    pub(crate) async fn prepare_purge(self: &Arc<Self>, pace: Pace) -> impl FnOnce() -> Purged + use<> {
+    /// Purges the log. Returns the rest of the purge, which blocks for long, and fails only if the
+    /// member stops.
+    pub(crate) async fn prepare_purge(
+        self: &Arc<Self>,
+        pace: Pace,
+    ) -> impl FnOnce() -> Result<Purged, CellError> + use<> {
         let began = SystemTime::now();
-        match self.purge_log().await {
-            Ok(true) => {}
-            Ok(false) => tracing::info!("the raft log is not purged: a member may still need it"),
-            Err(error) => tracing::warn!(%error, "purge the raft log; the next purge tries again"),
-        }
+        let is_log_purged = self.purge_log().await;
 
         let member = Arc::downgrade(self);
         let store = self.store.clone();
         let compacting = Arc::clone(&self.compacting).read_owned().await;
         move || {
             let purged = store.engine().purge(pace, &|| member.strong_count() > 0);
-            let ended = member.upgrade().map_or(Err(CellError::Stopped), |member| member.end_purge(purged, began));
+            let ended = match (member.upgrade(), purged) {
+                (None, _) => Err(CellError::Stopped),
+                (Some(member), Err(error)) => member.fail_purge(error),
+                (Some(member), Ok(())) if is_log_purged => Ok(member.finish_purge(began)),
+                (Some(_), Ok(())) => {
+                    tracing::info!("the raft log is not purged, because a member may still need it");
+                    Ok(Purged::ExceptLog { began })
+                }
+            };
             drop(store);
             drop(compacting);
             ended
         }
     }
 
-    fn end_purge(&self, purged: Result<(), PurgeError>, began: SystemTime) -> Purged {
-        let cause = match purged {
-            Ok(()) => {
-                let took_ms = began.elapsed().unwrap_or_default().as_millis();
-                tracing::info!(took_ms, "purged deleted values from this member's disk");
-                if let Err(error) = self.data_dir.mark_purged(began) {
-                    tracing::warn!(%error, "record the time of a purge");
-                }
-                return Ok(Ok(()));
-            }
-            Err(PurgeError::Fault(fault)) if fault.is_damage() => return Err(self.report(fault)),
-            Err(cause) => cause,
-        };
-
-        if !matches!(cause, PurgeError::Interrupted) {
-            tracing::warn!(error = %cause, "purge deleted values from this member's disk");
+    /// Records a purge of both the log and the engine's files. Blocks.
+    pub(crate) fn finish_purge(&self, began: SystemTime) -> Purged {
+        let took_ms = began.elapsed().unwrap_or_default().as_millis();
+        tracing::info!(took_ms, "purged deleted values from this member's disk");
+        if let Err(error) = self.data_dir.mark_purged(began) {
+            tracing::warn!(%error, "record the time of a purge");
         }
-        Ok(Err(cause.to_string()))
+        Purged::Whole
+    }
+
+    fn fail_purge(&self, error: PurgeError) -> Result<Purged, CellError> {
+        match error {
+            PurgeError::Fault(fault) if fault.is_damage() => return Err(self.report(fault)),
+            PurgeError::Interrupted => {}
+            PurgeError::Fault(_) | PurgeError::NoRoom { .. } | PurgeError::Views => {
+                tracing::warn!(%error, "purge deleted values from this member's disk");
+            }
+        }
+        Ok(Purged::Failed(error.to_string()))
     }
 
     /// Returns whether the log has lost all entries from before this call.
-    async fn purge_log(self: &Arc<Self>) -> Result<bool, Fault> {
+    pub(crate) async fn purge_log(self: &Arc<Self>) -> bool {
+        let purged = self.try_purge_log().await;
+        purged.inspect_err(|error| tracing::warn!(%error, "purge deleted values from the raft log")).unwrap_or(false)
+    }
+
+    async fn try_purge_log(self: &Arc<Self>) -> Result<bool, Fault> {
+        // A seal takes a new file, which is in vain while a member does not answer.
+        if !self.have_all_applied(0).await {
+            return Ok(false);
+        }
         let sealed_index = self.on_own_disk(|member| member.raft.seal_log()).await?;
 
         let deadline = Instant::now() + LOG_PATIENCE;
@@ -92,7 +108,7 @@ impl Inner {
     }
 
     /// Runs work that blocks. A member that stops waits for it.
-    async fn on_own_disk<T: Send + 'static>(
+    pub(crate) async fn on_own_disk<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Inner) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Fault> {
@@ -108,7 +124,7 @@ impl Inner {
     }
 
     /// Purges at full speed, or shares a purge that began after this call.
-    pub(crate) async fn defragment(self: &Arc<Self>) -> Purged {
+    pub(crate) async fn defragment(self: &Arc<Self>) -> Result<Purged, CellError> {
         self.defragmenter.run(self.prepare_purge(Pace::Full)).await
     }
 }

@@ -20,6 +20,7 @@ use crate::error::CellError;
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::limits::in_force;
 use crate::fairness::usage::TenantUse;
+use crate::member::defragment::Purged;
 use crate::member::failure::log_undecodable;
 use crate::member::inner::{Inner, TenantParts};
 
@@ -336,7 +337,10 @@ impl Tenant {
     /// Internal. Does the same, but returns why some files were not rewritten.
     #[doc(hidden)]
     pub async fn purge(&self) -> Result<Result<(), String>, CellError> {
-        self.0.cell.defragment().await
+        match self.0.cell.defragment().await? {
+            Purged::Whole | Purged::ExceptLog { .. } => Ok(Ok(())),
+            Purged::Failed(cause) => Ok(Err(cause)),
+        }
     }
 
     /// Records that this member cannot read its own state, and returns the fault as an error.
