@@ -78,12 +78,20 @@ func (s *scenario) fillWithKills() {
 func (s *scenario) recoverBy(cause string, free func() int64, kills bool) {
 	dataBytes, writtenBefore, missingBytes := s.liveBytes(), s.writtenBytes(), s.mostMissingBytes()
 	freedBytes := free()
-	s.t.Logf("%s frees %d of %d MiB", cause, freedBytes/mib, dataBytes/mib)
+	// A member that stalls sees late that its disk is full.
 	if missingBytes > freedBytes/2 {
-		s.t.Fatalf("that is too little, because a member has accepted writes until it lacked %d MiB", missingBytes/mib)
+		s.t.Logf("a member has accepted writes until it lacked %d MiB, so twice as much is freed", missingBytes/mib)
+		freedBytes += free()
 	}
-	wantedBytes := s.load.acceptedBytes.Load() + freedBytes/2
-	hasRecovered := func() bool { return s.load.acceptedBytes.Load() >= wantedBytes }
+	s.t.Logf("%s frees %d of %d MiB", cause, freedBytes/mib, dataBytes/mib)
+
+	acceptedBefore, logBefore := s.load.acceptedBytes.Load(), s.mostLogBytes()
+	hasRecovered := func() bool {
+		accepted := s.load.acceptedBytes.Load() - acceptedBefore
+		// The writes also take room in the raft log, whose files differ in size.
+		logGrowth := max(0, s.mostLogBytes()-logBefore)
+		return accepted > 0 && accepted+logGrowth >= (freedBytes-missingBytes)/2
+	}
 
 	s.load.start()
 	if kills {

@@ -114,6 +114,13 @@ func (s *scenario) liveBytes() (sum int64) {
 	return sum
 }
 
+func (s *scenario) mostLogBytes() (most int64) {
+	for _, m := range s.members {
+		most = max(most, bytesOf(m.DataDir, logFiles))
+	}
+	return most
+}
+
 func (s *scenario) mostMissingBytes() (most int64) {
 	for _, m := range s.members {
 		most = max(most, m.gauge("tenure_disk_missing_bytes"))
