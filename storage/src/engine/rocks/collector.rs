@@ -123,25 +123,32 @@ impl Looks {
             self.merged_at_failures = database.failed_jobs();
         }
 
+        // The cluster version was lowered, and `cell downgrade` waits.
+        if database.uses_blob_files() == Some(false) && database.blob_bytes() > 0 {
+            let mut pass = Pass::new(&upkeep, Pace::Full, goes_on);
+            let _one_relocation = upkeep.one_relocation.lock();
+            let horizon = horizon(&mut pass)?;
+            merge_all(&mut pass, horizon)?;
+            return relocate(&mut pass, Wanted::All);
+        }
+
         // A purge that is running frees the garbage. A member that starts does not know yet where
         // large values belong.
-        let relocation = upkeep.one_relocation.try_lock().zip(database.uses_blob_files());
-        let (wanted, pace) = match &relocation {
-            Some((_, false)) if database.blob_bytes() > 0 => (Wanted::All, Pace::Full),
-            Some((_, true)) if is_garbage_worthwhile(&upkeep, &database)? => (Wanted::Worthwhile, Pace::Quiet),
-            _ if is_merge_worthwhile(&upkeep, &database) => (Wanted::Worthwhile, Pace::Quiet),
-            _ => return Ok(()),
-        };
+        let relocation = upkeep.one_relocation.try_lock().filter(|_| database.uses_blob_files().is_some());
+        let has_garbage = relocation.is_some() && is_garbage_worthwhile(&upkeep, &database)?;
+        if !has_garbage && !is_merge_worthwhile(&upkeep, &database) {
+            return Ok(());
+        }
 
         // The next look then does RocksDB's work first.
         let is_engine_stuck = || database.is_level0_crowded() && database.failed_jobs() != self.merged_at_failures;
         let goes_on = || goes_on() && !is_engine_stuck();
-        let mut pass = Pass::new(&upkeep, pace, &goes_on);
+        let mut pass = Pass::new(&upkeep, Pace::Quiet, &goes_on);
 
         let horizon = horizon(&mut pass)?;
         merge_all(&mut pass, horizon)?;
         if relocation.is_some() {
-            relocate(&mut pass, wanted)?;
+            relocate(&mut pass, Wanted::Worthwhile)?;
         }
         if horizon.has_older_view { Err(PurgeError::Views) } else { Ok(()) }
     }
