@@ -13,7 +13,8 @@ use super::member_turns::next_turn;
 use crate::member::defragment::Purged;
 use crate::member::inner::Inner;
 
-/// Time after which a purge is due, and its longest wait for a turn. Together they are within a day.
+/// Time after which a purge is due, and its longest wait for a turn. Together they are within a
+/// day.
 const PERIOD: Duration = Duration::from_secs(20 * 3_600);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(3 * 3_600);
 

@@ -155,8 +155,8 @@ impl Disk {
         }
     }
 
-    /// Does the same for the disk of this engine, and tells the engine the reserve. Near the reserve
-    /// it looks at all the engine's files, so it must not be called on an async thread.
+    /// Does the same for the disk of this engine, and tells the engine the reserve. Near the
+    /// reserve it looks at all the engine's files, so it must not be called on an async thread.
     pub(crate) fn look_with(&self, engine: &RocksEngine) {
         let backlog = engine.backlog();
         let Some(mut free_bytes) = self.read() else { return };

@@ -3,7 +3,8 @@
 //! every day, and at a `Defragment`.
 //!
 //! What must hold: a purge costs no other member a raft snapshot. So the log stays while a member
-//! lacks some of it. A purge that fails leaves the data as it was, and only damage stops the member.
+//! lacks some of it. A purge that fails leaves the data as it was, and only damage stops the
+//! member.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

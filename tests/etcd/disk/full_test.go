@@ -20,6 +20,8 @@ const (
 	levelsMin = 3
 	// day is the time after which a purge is due.
 	day = 21 * time.Hour
+	// purgedAt is the gauge with the time of the last whole purge.
+	purgedAt = "tenure_data_purged_timestamp_seconds"
 )
 
 func TestFullMemberRecovers(t *testing.T) {
@@ -151,11 +153,6 @@ func (s *scenario) purgeAndSearch() {
 		harness.Must(s.t, n.compact(s.t.Context(), clientv3.WithCompactPhysical()))
 	}
 	s.purgeAfter(day)
-	// A purge leaves the raft log if a member is slow to answer.
-	if slices.ContainsFunc(s.members, func(m *member) bool { return m.Says("the raft log is not purged") }) {
-		s.report("purged all but a raft log")
-		s.purgeAfter(2 * day)
-	}
 	s.report("purged")
 	for _, m := range s.members {
 		s.checkFiles(m)
@@ -164,7 +161,6 @@ func (s *scenario) purgeAndSearch() {
 
 // purgeAfter puts the members' clocks ahead, and waits for their purges.
 func (s *scenario) purgeAfter(shift time.Duration) {
-	const purgedAt = "tenure_data_purged_timestamp_seconds"
 	then := time.Now().Add(shift).Unix()
 	for _, m := range s.members {
 		m.Faults.ShiftClock(shift)

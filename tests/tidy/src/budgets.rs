@@ -1,4 +1,5 @@
-//! The budget of words of each task page. Words are counted as `wc -w` does, so tables and code count too.
+//! The budget of words of each task page. Words are counted as `wc -w` does, so tables and code
+//! count too.
 
 use crate::tree::Text;
 

@@ -2,8 +2,8 @@
 //! (docs/design/storage.md, "Large values").
 //!
 //! A flush writes a large value to a blob file, and a pointer to the table. Engine compactions then
-//! move only the pointer. This file lists the blob files, reads pointers, and removes the files that
-//! RocksDB has not finished.
+//! move only the pointer. This file lists the blob files, reads pointers, and removes the files
+//! that RocksDB has not finished.
 
 use std::ffi::CStr;
 use std::fs::File;

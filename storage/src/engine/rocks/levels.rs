@@ -5,7 +5,8 @@
 //! divides into *spans*. Each piece is then merged with one span, and a span without a piece stays
 //! as it is.
 //!
-//! What must hold: a step names every table that RocksDB would add to it, so that its size is known.
+//! What must hold: a step names every table that RocksDB would add to it, so that its size is
+//! known.
 
 pub(super) const LAST_LEVEL: u8 = 6;
 

@@ -46,7 +46,8 @@ pub(super) fn horizon(pass: &mut Pass<'_>) -> Result<Horizon, PurgeError> {
     // RocksDB holds a flush back while level 0 is crowded, and may have no room to relieve it.
     if pass.database.is_level0_crowded() {
         match merge_files(pass) {
-            // A step further down has no room, and the flush may bring the tombstones that make some.
+            // A step further down has no room, and the flush may bring the tombstones that make
+            // some.
             Err(PurgeError::NoRoom { .. }) if !pass.database.is_level0_crowded() => {}
             merged => merged?,
         }

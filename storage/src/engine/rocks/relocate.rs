@@ -137,8 +137,8 @@ struct Values {
     next_key: Vec<u8>,
 }
 
-/// Returns the first values that a step's tables have in these files, from a key on. `None`: a table
-/// is gone.
+/// Returns the first values that a step's tables have in these files, from a key on. `None`: a
+/// table is gone.
 fn values_of_step(pass: &Pass<'_>, step: &Step, from: &[u8], files: &BTreeSet<u64>) -> Result<Option<Values>, Fault> {
     // RocksDB's own compactions wait for a step.
     let bytes_max = cost_of_tables(step.input_bytes());

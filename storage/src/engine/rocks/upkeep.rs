@@ -126,8 +126,8 @@ impl Upkeep {
         result
     }
 
-    /// Counts what the round has copied out of files that are still there. A file goes with its last
-    /// value, and its copies are held no longer then. Returns whether any file is left.
+    /// Counts what the round has copied out of files that are still there. A file goes with its
+    /// last value, and its copies are held no longer then. Returns whether any file is left.
     pub(super) fn count_copies(&self) -> Result<bool, Fault> {
         let round = self.round.lock();
         if round.is_empty() {

@@ -27,6 +27,9 @@ async fn fill(member: &Member) {
     }
     let _: pb::DefragmentResponse =
         answer(&mut client, "/etcdserverpb.Maintenance/Defragment", &pb::DefragmentRequest::default()).await;
+
+    // That has emptied the log.
+    let _: pb::PutResponse = answer(&mut client, "/etcdserverpb.KV/Put", &put("key50", noise(50, 1 << 10))).await;
 }
 
 /// Flips a bit in the largest file of a directory with this extension. A second call
