@@ -47,7 +47,7 @@ use crate::background::supervision::end_on_failure;
 use crate::background::verify_data::verify_regularly;
 use crate::background::watch_progress;
 use crate::background::zone::record_zone;
-use crate::background::{census, deleted_tenants, raise_rules, reclaim};
+use crate::background::{census, deleted_tenants, full_disk, raise_rules, reclaim};
 use crate::cell::Cell;
 use crate::config::{CellConfig, ClusterState, MemberNames, StartOptions};
 use crate::data_dir::{DataDir, DataDirError, First, Identity};
@@ -62,6 +62,7 @@ use crate::member::defragment::Defragmenter;
 use crate::member::disk::Disk;
 use crate::member::failure::{self, Failure};
 use crate::member::fatal_commands::{circumstances, killed_at_bytes};
+use crate::member::full_members::FullMembers;
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::inner::Inner;
@@ -243,6 +244,8 @@ impl Cell {
         member.start_task("stalls", announce_stalls(weak(), member.election_timeout));
         member.start_task("census", census::keep(weak()));
         member.start_task("disk-watch", watch_disk(weak()));
+        member.start_task("tell-full-disk", full_disk::tell_others(weak()));
+        member.start_task("free-full-disk", full_disk::free_or_advise(weak()));
         member.start_task("short-replay", keep_replay_short(weak()));
         member.start_task("kept-states", follow_kept_states(weak()));
         member.start_task("steady-clients", record_steady_clients(weak()));
@@ -651,6 +654,7 @@ fn open_member(
         comparisons,
         health: LastHealth::default(),
         turns_taken: 0.into(),
+        full_members: FullMembers::default(),
         admin: std::sync::OnceLock::new(),
         hold: Hold::new(options.holds_version),
         attendance: Attendance::default(),

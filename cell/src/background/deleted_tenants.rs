@@ -6,6 +6,7 @@
 //! that is done on the leader, the leader proposes to forget the tenant. Then nothing is known of
 //! it any more, except that its id is not used again.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -60,6 +61,9 @@ pub(crate) async fn clear(cell: Weak<Inner>, changes: Arc<TenantChanges>) {
 /// Waits until the rows of a tenant are dropped. Proposes it if this member leads, and the backup
 /// has the tenant's end.
 async fn release(cell: Weak<Inner>, tenant: TenantId) {
+    if let Some(cell) = cell.upgrade() {
+        cell.retention.waiting_tenants.fetch_add(1, Ordering::Relaxed);
+    }
     while let Some(cell) = cell.upgrade().filter(|cell| cell.store.is_retired(tenant).unwrap_or(false)) {
         if cell.raft.status().is_leader && cell.retention.may_release(tenant) {
             if let Err(error) = cell.propose(tenant, LifeCommand::Release.into()).await {
@@ -70,6 +74,9 @@ async fn release(cell: Weak<Inner>, tenant: TenantId) {
         }
         drop(cell);
         tokio::time::sleep(LOOK_AGAIN).await;
+    }
+    if let Some(cell) = cell.upgrade() {
+        cell.retention.waiting_tenants.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

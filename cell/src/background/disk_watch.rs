@@ -3,17 +3,11 @@
 //! The rules are in [`disk`].
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::member::disk;
 use crate::member::inner::Inner;
-
-/// Time for which a full disk must have had nothing to free before the log says so, and time until
-/// the log says it again. A deleted tenant first waits some seconds for the backup.
-const HOPELESS_AFTER: Duration = Duration::from_secs(15);
-const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
 /// Reads the free space regularly. If the disk is full and this member leads, it hands leadership
 /// over.
@@ -23,30 +17,18 @@ pub(crate) async fn watch_disk(cell: Weak<Inner>) {
     // that could free space stays.
     let mut handed_over: Option<Instant> = None;
     let mut pause = disk::HAND_OVER_PERIOD;
-    let mut warning_at = Instant::now() + HOPELESS_AFTER;
-    while let Some(period) = cell.upgrade().map(|cell| cell.disk.look_period()) {
-        sleep(period).await;
+    while wait_for_look(&cell).await.is_some() {
         let Some(cell) = cell.upgrade() else { return };
 
         look(&cell).await;
+        cell.full_members.judge(&cell.raft.voters(), std::time::Instant::now());
         // A disk that stays near its reserve is full every now and then.
         if cell.disk.spare_bytes() > cell.disk.reserve_bytes() / 4 {
             handed_over = None;
             pause = disk::HAND_OVER_PERIOD;
         }
-        if !cell.disk.is_full() || cell.store.engine().backlog().can_free {
-            warning_at = Instant::now() + HOPELESS_AFTER;
-        }
         if !cell.disk.is_full() {
             continue;
-        }
-
-        if Instant::now() >= warning_at {
-            warning_at = Instant::now() + WARNING_PERIOD;
-            tracing::warn!(
-                missing_bytes = cell.disk.missing_bytes(),
-                "the disk is full, and nothing more can be freed: delete, move or compact a tenant, or enlarge the disk"
-            );
         }
 
         let status = cell.raft.status();
@@ -59,6 +41,20 @@ pub(crate) async fn watch_disk(cell: Weak<Inner>) {
             cell.raft.transfer_leadership(0);
         }
     }
+}
+
+/// Waits until the next look is due. A member that catches up writes as fast as its disk allows. So
+/// the room for its log is read much more often meanwhile, if little is left.
+async fn wait_for_look(cell: &Weak<Inner>) -> Option<()> {
+    let due = Instant::now() + cell.upgrade()?.disk.look_period();
+    while cell.upgrade()?.disk.is_log_short() && Instant::now() + disk::LOG_LOOK_PERIOD < due {
+        sleep(disk::LOG_LOOK_PERIOD).await;
+        let cell = cell.upgrade()?;
+        cell.disk.look_for_log(cell.store.engine());
+    }
+
+    sleep_until(due).await;
+    Some(())
 }
 
 async fn look(cell: &Arc<Inner>) {

@@ -15,6 +15,7 @@
 //!
 //! - `census.rs` counts the keys of large tenants ahead of their lists;
 //! - `disk_watch.rs` moves leadership away while the disk is full;
+//! - `full_disk.rs` tells the other members of a full disk, and says what would free it;
 //! - `deleted_tenants.rs` releases the space of deleted tenants;
 //! - `kept_states.rs` tells the cell of skipped writes that this member has kept;
 //! - `purge.rs` removes deleted values from the disk every day, in a turn of `member_turns.rs`;
@@ -43,6 +44,7 @@ pub(crate) mod deleted_tenants;
 pub(crate) mod disk_watch;
 pub(crate) mod early_compaction;
 pub(crate) mod expired_leases;
+pub(crate) mod full_disk;
 pub(crate) mod kept_states;
 pub(crate) mod labelled_compaction;
 pub(crate) mod leadership;

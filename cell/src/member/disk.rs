@@ -46,6 +46,9 @@ const GAP_BYTES_MAX: u64 = 4 << 20;
 const NEAR_BYTES: u64 = 256 << 20;
 const NEAR_LOOK_PERIOD: Duration = Duration::from_millis(50);
 
+/// The same time for the room that the log needs. At a GB a second, 5 MB arrive meanwhile.
+pub(crate) const LOG_LOOK_PERIOD: Duration = Duration::from_millis(5);
+
 /// How often the free bytes are read.
 pub const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
@@ -148,6 +151,33 @@ impl Disk {
         if is_near { NEAR_LOOK_PERIOD } else { LOOK_PERIOD }
     }
 
+    /// Returns whether the log may come to its last room before the next look.
+    pub(crate) fn is_log_short(&self) -> bool {
+        let is_paused = self.append_paused.load(Ordering::Relaxed);
+        !is_paused && self.free_bytes() < self.log_kept_bytes() + 2 * NEAR_BYTES
+    }
+
+    /// Pauses the log if its room is used up. Cheap.
+    pub(crate) fn look_for_log(&self, engine: &RocksEngine) {
+        if self.read().is_some_and(|free_bytes| !self.has_room_for_log(free_bytes, engine.unflushed_bytes())) {
+            self.append_paused.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn has_room_for_log(&self, free_bytes: u64, unflushed_bytes: u64) -> bool {
+        free_bytes.saturating_sub(unflushed_bytes) >= self.log_kept_bytes()
+    }
+
+    /// A member that accepts no entries cannot learn of a deletion, so this does not grow with the
+    /// data.
+    fn log_kept_bytes(&self) -> u64 {
+        self.fixed_reserve_bytes() / 4
+    }
+
+    fn fixed_reserve_bytes(&self) -> u64 {
+        self.given_reserve_bytes.unwrap_or(RESERVE_BYTES_DEFAULT.min(self.total_bytes() / 10))
+    }
+
     /// Reads the free space again.
     pub fn look(&self) {
         if let Some(free_bytes) = self.read() {
@@ -194,15 +224,12 @@ impl Disk {
     }
 
     fn judge(&self, free_bytes: u64, borrowed_bytes: u64, backlog: &Backlog) {
-        let total_bytes = self.total_bytes();
-        let fixed_bytes = self.given_reserve_bytes.unwrap_or(RESERVE_BYTES_DEFAULT.min(total_bytes / 10));
-        let default_bytes = fixed_bytes.saturating_add(backlog.steps_bytes).min(total_bytes / RESERVE_PART_MAX);
+        let wanted_bytes = self.fixed_reserve_bytes().saturating_add(backlog.steps_bytes);
+        let default_bytes = wanted_bytes.min(self.total_bytes() / RESERVE_PART_MAX);
         let reserve_bytes = self.given_reserve_bytes.unwrap_or(default_bytes);
         self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
 
-        // A member that accepts no entries cannot learn of a deletion, so this line stays low.
-        let flushed_free_bytes = free_bytes.saturating_sub(backlog.unflushed_bytes);
-        self.append_paused.store(flushed_free_bytes < fixed_bytes / 4, Ordering::Relaxed);
+        self.append_paused.store(!self.has_room_for_log(free_bytes, backlog.unflushed_bytes), Ordering::Relaxed);
 
         let usable_bytes = (free_bytes + borrowed_bytes).saturating_sub(backlog.unflushed_bytes);
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
@@ -214,9 +241,9 @@ impl Disk {
         match (was_full, is_full) {
             (false, true) => {
                 let path = self.path.display();
-                tracing::warn!(%path, free_bytes, reserve_bytes, "the disk is full: writes are refused until there is room");
+                tracing::warn!(%path, free_bytes, usable_bytes, reserve_bytes, "the disk is full: writes are refused until there is room");
             }
-            (true, false) => tracing::info!(free_bytes, "there is room on the disk: writes go on"),
+            (true, false) => tracing::info!(free_bytes, usable_bytes, "there is room on the disk: writes go on"),
             (false, false) | (true, true) => {}
         }
     }

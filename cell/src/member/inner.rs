@@ -44,6 +44,7 @@ use crate::member::comparisons::Comparisons;
 use crate::member::defragment::{Defragmenter, Purged};
 use crate::member::disk::Disk;
 use crate::member::failure::Failure;
+use crate::member::full_members::FullMembers;
 use crate::member::health::LastHealth;
 use crate::member::hold::Hold;
 use crate::member::kept_states::KeptStates;
@@ -128,6 +129,7 @@ pub(crate) struct Inner {
     /// for the write lock.
     pub(crate) leaving: Arc<tokio::sync::RwLock<()>>,
     pub(crate) disk: Disk,
+    pub(crate) full_members: FullMembers,
     pub(crate) failure: Failure,
     pub(crate) request_timeout: Duration,
     pub(crate) election_timeout: Duration,
@@ -283,7 +285,7 @@ impl Inner {
         let caller = if is_told { caller } else { Caller::Nobody };
 
         // Clients may not use the reserve of the disk.
-        if self.disk.is_full() && command.quota_cost_bytes() > 0 {
+        if self.lacks_room() && command.quota_cost_bytes() > 0 {
             return Err(Refusal::NoSpace.into());
         }
 

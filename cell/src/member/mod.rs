@@ -29,6 +29,7 @@ pub(crate) mod failure;
 /// Internal.
 #[doc(hidden)]
 pub mod fatal_commands;
+pub(crate) mod full_members;
 pub(crate) mod health;
 pub(crate) mod hold;
 pub(crate) mod inner;

@@ -4,6 +4,7 @@
 //! has the changes, and wakes the writer for that. Without a backup nothing waits.
 
 use std::collections::HashMap;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(crate) struct Retention {
     pub(crate) wanted: Arc<Notify>,
     /// For each tenant whose reclaim waits, the revision up to which it is done.
     pub(crate) reached: Mutex<HashMap<TenantId, i64>>,
+    /// Deleted tenants whose rows wait for the backup.
+    pub(crate) waiting_tenants: AtomicU32,
 }
 
 impl Retention {

@@ -4,7 +4,7 @@
 //! answers so, and the caller looks for the leader again.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use tenure_raft_server::transport::peers::{CallFuture, Calls};
@@ -52,6 +52,11 @@ impl Calls for Answers {
                 Some(Call::Flush(_)) => cell.flush().await?,
                 Some(Call::State(asked)) => cell.state_answer(asked),
                 Some(Call::Hash(told)) => compare_data::answer(&cell, from, told),
+                Some(Call::Disk(told)) => {
+                    cell.full_members.note(from, told.is_full, Instant::now());
+                    cell.full_members.judge(&cell.raft.voters(), Instant::now());
+                    PeerAnswer::default()
+                }
                 Some(Call::Admin(call)) => return cell.answer_admin(call).await,
                 None => return Err(Status::unimplemented("a question of a newer release")),
             };

@@ -147,10 +147,10 @@ impl Tenant {
         self.0.cell.leader_id()
     }
 
-    /// Returns whether this member refuses writes because its disk is full; see
-    /// [`crate::member::disk`].
+    /// Returns whether this member refuses writes because its disk is full, or those of most other
+    /// members are; see [`crate::member::disk`].
     pub fn is_disk_full(&self) -> bool {
-        self.0.cell.disk.is_full()
+        self.0.cell.lacks_room()
     }
 
     /// Returns whether this member knows a leader, and keeps up with it. Clients that require a

@@ -219,6 +219,12 @@ impl RocksEngine {
         self.upkeep.admit_compactions();
     }
 
+    /// Internal. Returns the bytes of the writes in memory.
+    #[doc(hidden)]
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.current().unflushed_bytes()
+    }
+
     /// Internal. Begins a flush for the sake of the disk's room, unless that would crowd level 0.
     #[doc(hidden)]
     pub fn flush_early(&self) {

@@ -96,7 +96,9 @@ func (m *member) gauge(name string) int64 {
 
 // isFullForGood tells whether the member refuses writes and knows of nothing to free.
 func (m *member) isFullForGood() bool {
-	return m.gauge("tenure_disk_full") == 1 && m.gauge("tenure_engine_dead_bytes") == 0
+	const purgedLogBytes = 32 * mib
+	hasFreedAll := m.gauge("tenure_engine_dead_bytes") == 0 && bytesOf(m.DataDir, logFiles) < purgedLogBytes
+	return m.gauge("tenure_disk_full") == 1 && hasFreedAll
 }
 
 func (m *member) String() string {

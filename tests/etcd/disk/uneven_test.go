@@ -1,0 +1,73 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sys/unix"
+
+	"tenure.dev/tests/harness"
+)
+
+// leaveFree has another program's file take all but so many bytes of the member's volume.
+func (m *member) leaveFree(bytes int64) {
+	m.t.Helper()
+	file, err := os.OpenFile(filepath.Join(m.volume.dir, "other"), os.O_CREATE|os.O_WRONLY, 0o600)
+	harness.Must(m.t, err)
+	defer file.Close()
+	info, err := file.Stat()
+	harness.Must(m.t, err)
+	size := info.Size() + m.volume.freeBytes() - bytes
+	harness.Must(m.t, file.Truncate(size))
+	harness.Must(m.t, unix.Fallocate(int(file.Fd()), 0, 0, size))
+}
+
+func putMegabyte(t *testing.T, client *clientv3.Client, marker uint64) error {
+	content := string(value{marker: marker, size: 1_000_000}.content())
+	return insist(t.Context(), func(ctx context.Context) error {
+		_, err := client.Put(ctx, "large", content)
+		return err
+	})
+}
+
+// Otherwise its clients would fill the other disks until the cell cannot even delete.
+func TestTheOnlyMemberWithRoomRefusesWrites(t *testing.T) {
+	skipWithoutMounts(t)
+	_, members := startCell(t, 3, nil)
+	roomy, client := members[0], dial(t, members[0].Endpoint())
+	for _, m := range members[1:] {
+		m.leaveFree(100 * mib)
+	}
+	harness.Await(t, "the word of the full members", func() bool { return roomy.Says("most other members are full") })
+	harness.Equal(t, "a write is refused", errors.Is(putMegabyte(t, client, 1), rpctypes.ErrNoSpace), true)
+
+	members[1].leaveFree(600 * mib)
+	harness.Await(t, "a write once a majority has room", func() bool { return putMegabyte(t, client, 1) == nil })
+}
+
+// The entries that the member has missed need more room than it gets.
+func TestAMemberCatchesUpOnlyAsFarAsItsDiskAllows(t *testing.T) {
+	skipWithoutMounts(t)
+	_, members := startCell(t, 3, nil)
+	client, short := dial(t, members[0].Endpoint()), members[2]
+	short.leaveFree(20 * mib)
+	harness.Await(t, "a full disk", func() bool { return short.gauge("tenure_disk_full") == 1 })
+	for marker := range uint64(60) {
+		harness.Must(t, putMegabyte(t, client, marker))
+	}
+
+	const givenBytes = 50 * mib
+	short.leaveFree(givenBytes)
+	harness.Await(t, "the member to use that room", func() bool {
+		return short.volume.leastFreeBytes.Load() == 0 || short.volume.freeBytes() < givenBytes-5*mib
+	})
+	harness.Await(t, "its advice", func() bool {
+		short.mustBeSound()
+		return short.Says("the disk is full, and")
+	})
+}
