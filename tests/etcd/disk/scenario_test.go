@@ -51,17 +51,16 @@ func (s *scenario) await(what string, is func() bool) {
 }
 
 // awaitEvery repeats a check until it holds, while all members must stay sound. It gives up only
-// when the members have written next to nothing for long, so a slow machine cannot fail it.
+// when the members' files have kept their size for long, so a slow machine cannot fail it.
 func (s *scenario) awaitEvery(period time.Duration, what string, is func() bool) {
 	s.t.Helper()
-	const progressBytes = 32 * mib
 	var lastBytes int64
 	for lastProgress := time.Now(); !is(); time.Sleep(period) {
 		for _, m := range s.members {
 			m.mustBeSound()
 		}
-		if written := slices.Max(s.writtenBytes()); written >= lastBytes+progressBytes {
-			lastBytes, lastProgress = written, time.Now()
+		if stored := s.storedBytes(); max(stored-lastBytes, lastBytes-stored) >= mib {
+			lastBytes, lastProgress = stored, time.Now()
 		}
 		if s.t.Failed() || time.Since(lastProgress) > harness.Hang {
 			s.t.Fatalf("waited in vain for %s: %v", what, s.members)
@@ -110,6 +109,14 @@ func (s *scenario) countLevels() {
 func (s *scenario) liveBytes() (sum int64) {
 	for _, n := range s.allTenants {
 		sum += sizeOf(n.live)
+	}
+	return sum
+}
+
+// storedBytes returns the size of all members' tables and blob files.
+func (s *scenario) storedBytes() (sum int64) {
+	for _, m := range s.members {
+		sum += bytesOf(m.DataDir, tables) + bytesOf(m.DataDir, blobFiles)
 	}
 	return sum
 }
