@@ -397,7 +397,7 @@ impl RocksEngine {
     /// but count only flushed data.
     fn leave(&self, bytes: u64) {
         let left_bytes = self.left_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        if left_bytes >= self.options.write_buffer_bytes as u64 {
+        if left_bytes >= self.options.write_buffer_bytes as u64 && self.has_room_to_flush() {
             // Reset before the flush is requested, because the flush covers everything counted
             // until now.
             self.left_bytes.swap(0, Ordering::AcqRel);
