@@ -25,6 +25,21 @@ func FreeAddress(t testing.TB) string {
 	return listener.Addr().String()
 }
 
+// ClaimAddress is FreeAddress for an address that an earlier run has had. It waits while another
+// test has the address.
+func ClaimAddress(t testing.TB, address string) {
+	t.Helper()
+	_, port, err := net.SplitHostPort(address)
+	Must(t, err)
+	Await(t, "the address "+address, func() bool {
+		claim, err := net.Listen("tcp", "127.0.0.2:"+port)
+		if err == nil {
+			t.Cleanup(func() { _ = claim.Close() })
+		}
+		return err == nil
+	})
+}
+
 // loopback is the host of every address that needs no host of its own.
 const loopback = "127.0.0.1"
 

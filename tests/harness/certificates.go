@@ -53,6 +53,11 @@ func CellFlags(t testing.TB) []string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "cell")
 	Output(t, exec.Command(Built(t, "tenurectl"), "cell", "init", "--out", dir, "--member", "m1=127.0.0.1"))
+	return CellFlagsIn(dir)
+}
+
+// CellFlagsIn is CellFlags for a directory that tenurectl cell init has written for a member m1.
+func CellFlagsIn(dir string) []string {
 	server, ca := filepath.Join(dir, "m1", "server"), filepath.Join(dir, "ca")
 	return []string{
 		"--cert-file", server + ".crt", "--key-file", server + ".key", "--trusted-ca-file", ca + ".crt",

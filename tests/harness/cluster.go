@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -159,7 +158,18 @@ func (c *Cluster) Lose() {
 func (c *Cluster) NewMember() *Member {
 	c.t.Helper()
 	c.named++
-	m := &Member{cluster: c, Name: fmt.Sprintf("m%d", c.named), listen: FreeAddress(c.t)}
+	m := c.addMember(fmt.Sprintf("m%d", c.named))
+	m.PeerURL = m.AnotherPeerURL()
+	for _, tenant := range c.Tenants() {
+		m.endpoint(tenant)
+	}
+	return m
+}
+
+// addMember returns a member without a peer URL and without endpoints.
+func (c *Cluster) addMember(name string) *Member {
+	c.t.Helper()
+	m := &Member{cluster: c, Name: name, listen: FreeAddress(c.t)}
 	m.Server = newServer(c.t, m.Name, c.path)
 	m.relaunch, m.env = m.Launch, c.env
 	if slices.Contains(c.flags, "--auto-tls") || slices.Contains(c.flags, "--cert-file") {
@@ -168,10 +178,6 @@ func (c *Cluster) NewMember() *Member {
 	if c.onFaults {
 		m.Faults = newFaults(c.t, filepath.Dir(m.DataDir))
 		m.env = m.Faults.env()
-	}
-	m.PeerURL = m.AnotherPeerURL()
-	for _, tenant := range c.Tenants() {
-		m.endpoint(tenant)
 	}
 	c.Members = append(c.Members, m)
 	return m
@@ -309,6 +315,9 @@ func (m *Member) Upgrade() { m.path = tenuredPath(m.t) }
 // Downgrade makes the member run the released tenured from its next start on.
 func (m *Member) Downgrade() { m.path = Released(m.t, "tenured") }
 
+// UseProgram makes the member run this tenured from its next start on.
+func (m *Member) UseProgram(path string) { m.path = existing(m.t, path) }
+
 // Running tells whether the member's process runs.
 func (m *Member) Running() bool { return m.pid.Load() != 0 }
 
@@ -339,17 +348,6 @@ func (m *Member) AwaitEnd() {
 	m.pid.Store(0)
 }
 
-// Pause stops the member with SIGSTOP. Its connections stay open, and it responds to nothing.
-func (m *Member) Pause() { m.signal(syscall.SIGSTOP) }
-
-// Resume lets a paused member go on.
-func (m *Member) Resume() { m.signal(syscall.SIGCONT) }
-
-func (m *Member) signal(signal syscall.Signal) {
-	m.t.Helper()
-	Must(m.t, m.cmd.Process.Signal(signal))
-}
-
 // Cut closes the connections between two members and lets them open no others.
 func (c *Cluster) Cut(a, b *Member) {
 	c.network.set(a, b, rule{cut: true})
@@ -372,6 +370,12 @@ func (c *Cluster) Isolate(m *Member) {
 			c.Cut(m, other)
 		}
 	}
+}
+
+// Mend ends the disturbances between two members, in both directions.
+func (c *Cluster) Mend(a, b *Member) {
+	c.network.set(a, b, rule{})
+	c.network.set(b, a, rule{})
 }
 
 // Heal ends all disturbances of the network.

@@ -7,6 +7,8 @@ import (
 	"iter"
 	"net/http"
 	"os/exec"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -88,6 +90,17 @@ func Page(url string) (int, string) {
 		return 0, err.Error()
 	}
 	return response.StatusCode, string(text)
+}
+
+// Sum adds all samples of one metric in a page of Prometheus' text format.
+func Sum(metrics, name string) (sum float64) {
+	for line := range strings.Lines(metrics) {
+		if strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") {
+			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
+			sum += value
+		}
+	}
+	return sum
 }
 
 // Metrics returns those of a server without TLS, in Prometheus' text format.

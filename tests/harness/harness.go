@@ -9,10 +9,12 @@
 package harness
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -32,6 +34,10 @@ type Server struct {
 	DataDir string
 	// Flags are added to the others from the next start on.
 	Flags []string
+	// Launcher, if it is set, is a command that becomes the server, such as prlimit with its flags.
+	Launcher []string
+	// OnLine, if it is set, gets each line of the output, with the id of its process.
+	OnLine func(pid int, line string)
 
 	t      testing.TB
 	name   string
@@ -196,7 +202,8 @@ func (s *Server) Launch() {
 	s.t.Helper()
 	output, input, err := os.Pipe()
 	Must(s.t, err)
-	s.cmd = exec.Command(s.path, slices.Concat(s.args, s.Flags)...)
+	words := slices.Concat(s.Launcher, []string{s.path}, s.args, s.Flags)
+	s.cmd = exec.Command(words[0], words[1:]...)
 	s.cmd.Stdout, s.cmd.Stderr = input, input
 	s.cmd.Env = slices.Concat(os.Environ(), Tuning(), s.env)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -204,7 +211,12 @@ func (s *Server) Launch() {
 	_ = input.Close()
 	Must(s.t, err)
 	s.ready = make(chan struct{})
-	go s.log.copy(output, s.ready)
+	pid, onLine := s.Pid(), s.OnLine
+	go s.log.copy(output, s.ready, func(line string) {
+		if onLine != nil {
+			onLine(pid, line)
+		}
+	})
 }
 
 // addressTaken is in the last words of a process that found its address in use.
@@ -254,6 +266,32 @@ func (s *Server) Terminate() *os.ProcessState {
 	_ = s.cmd.Wait()
 	return s.cmd.ProcessState
 }
+
+// Pause stops the process with SIGSTOP. Its connections stay open, and it responds to nothing.
+func (s *Server) Pause() { s.Signal(syscall.SIGSTOP) }
+
+// Resume lets a paused process go on.
+func (s *Server) Resume() { s.Signal(syscall.SIGCONT) }
+
+// Signal sends a signal, and does not wait for its effect.
+func (s *Server) Signal(signal syscall.Signal) {
+	s.t.Helper()
+	Must(s.t, s.cmd.Process.Signal(signal))
+}
+
+// HasEnded tells whether the last process that was launched has ended, in whatever way.
+func (s *Server) HasEnded() bool {
+	if s.cmd.ProcessState != nil {
+		return true
+	}
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.Pid()))
+	Must(s.t, err)
+	// The first thread is a zombie too while another one starts the program again.
+	return strings.Contains(string(status), "(zombie)") && strings.Contains(string(status), "Threads:\t1\n")
+}
+
+// Ending says how the last process has ended. Call Kill first.
+func (s *Server) Ending() *os.ProcessState { return s.cmd.ProcessState }
 
 // Pid returns the id of the running process.
 func (s *Server) Pid() int { return s.cmd.Process.Pid }

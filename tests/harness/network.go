@@ -65,7 +65,11 @@ func newNetwork(t testing.TB) *network {
 // front opens a new address on a host and returns it. No member is behind it yet.
 func (n *network) front(host string) string {
 	n.t.Helper()
-	listener := listen(n.t, host)
+	return n.serve(listen(n.t, host))
+}
+
+// serve passes on the connections of a listener, and returns its address.
+func (n *network) serve(listener net.Listener) string {
 	n.t.Cleanup(func() { _ = listener.Close() })
 	address := listener.Addr().String()
 	go func() {

@@ -35,8 +35,8 @@ const (
 var ofRaft = []string{`"caller":"raft:`, `"logger":"raft"`}
 
 // copy reads lines until the process closes its output. It closes ready at the ready line or at the
-// end.
-func (w *tailWriter) copy(output io.ReadCloser, ready chan<- struct{}) {
+// end. It gives each line to also.
+func (w *tailWriter) copy(output io.ReadCloser, ready chan<- struct{}, also func(line string)) {
 	defer output.Close()
 	w.mu.Lock()
 	w.ready = false
@@ -45,6 +45,9 @@ func (w *tailWriter) copy(output io.ReadCloser, ready chan<- struct{}) {
 	lines := bufio.NewReader(output)
 	for {
 		line, err := lines.ReadString('\n')
+		if line != "" {
+			also(strings.TrimRight(line, "\n"))
+		}
 		w.mu.Lock()
 		if line != "" {
 			w.keep(strings.TrimRight(line, "\n"))

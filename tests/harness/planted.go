@@ -1,10 +1,8 @@
 package harness
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 )
 
 // PlantBug restarts the member with the bug of etcd-shim/src/planted_bug.rs. Only the development
@@ -33,10 +31,7 @@ func (m *Member) addBug() {
 // RestartIfEnded does what systemd or a kubelet does, and does not wait for the member.
 func (m *Member) RestartIfEnded() {
 	m.t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
-	Must(m.t, err)
-	// The first thread is a zombie too while another one starts the program again.
-	if strings.Contains(string(status), "(zombie)") && strings.Contains(string(status), "Threads:\t1\n") {
+	if m.HasEnded() {
 		m.AwaitEnd()
 		m.Launch()
 	}

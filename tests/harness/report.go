@@ -82,7 +82,7 @@ const (
 var (
 	testNamed  = regexp.MustCompile(`^=== (?:RUN|PAUSE|CONT|NAME) +(\S*)`)
 	testEnded  = regexp.MustCompile(`^ *--- (FAIL|PASS|SKIP): (\S+) \(`)
-	testSaid   = regexp.MustCompile(`^( +)\w+_test\.go:\d+: `)
+	testSaid   = regexp.MustCompile(`^( +)\w+\.go:\d+: `)
 	beginPanic = regexp.MustCompile(`^(panic|fatal error): `)
 )
 

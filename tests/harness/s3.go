@@ -30,8 +30,14 @@ type S3 struct {
 // is not empty. That is the path of a certificate and its key, without ".crt" and ".key".
 func StartS3(t testing.TB, certificate string) *S3 {
 	t.Helper()
-	buckets, address := t.TempDir(), FreeAddress(t)
-	Must(t, os.Mkdir(filepath.Join(buckets, "backups"), 0o700))
+	return StartS3In(t, t.TempDir(), certificate)
+}
+
+// StartS3In is StartS3 for a server whose buckets are directories in one that outlasts the test.
+func StartS3In(t testing.TB, buckets, certificate string) *S3 {
+	t.Helper()
+	address := FreeAddress(t)
+	Must(t, os.MkdirAll(filepath.Join(buckets, "backups"), 0o700))
 	s := &S3{URL: "http://" + address}
 	args := []string{"--access", "tenure", "--secret", "secret", "--port", address, "--quiet"}
 	if certificate != "" {
@@ -44,6 +50,12 @@ func StartS3(t testing.TB, certificate string) *S3 {
 
 // Kill ends the server. Its objects stay.
 func (s *S3) Kill() { s.server.Kill() }
+
+// Pause makes the server answer nothing, while it still takes connections.
+func (s *S3) Pause() { s.server.Pause() }
+
+// Resume lets a paused server go on.
+func (s *S3) Resume() { s.server.Resume() }
 
 // Start runs the server and returns when it listens.
 func (s *S3) Start() {
