@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tenure.dev/tests/etcd/load"
 	"tenure.dev/tests/harness"
 )
 
@@ -37,7 +38,7 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 	}
 	f := &faulty{Cluster: c, t: t}
 	for _, tenant := range []string{"default", "acme"} {
-		f.loads = append(f.loads, startLoad(t, c, tenant, 1, options{pinned: true, patience: patience}))
+		f.loads = append(f.loads, load.Start(t, c, tenant, 1, load.Options{Pinned: true, Patience: patience}))
 	}
 	culprit := newClient(t, c.Members[members-1].Endpoints["culprit"])
 	before := put(t, culprit, "kept", "value").Header.Revision
@@ -92,7 +93,7 @@ func survivesFatalCommand(t *testing.T, key string, weak, members int) {
 		f.agree()
 	}
 	for _, l := range f.loads {
-		l.verify()
+		l.Verify()
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"tenure.dev/tests/etcd/load"
 	"tenure.dev/tests/harness"
 )
 
@@ -70,7 +71,7 @@ type faulty struct {
 	*harness.Cluster
 	t      *testing.T
 	random *rand.Rand
-	loads  []*load
+	loads  []*load.Load
 }
 
 func TestFault(t *testing.T) {
@@ -115,10 +116,10 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 	leaderAmong(t, c.Members)
 	f := &faulty{Cluster: c, t: t, random: rand.New(rand.NewPCG(seed, 0))}
 	for _, tenant := range c.Tenants() {
-		f.loads = append(f.loads, startLoad(t, c, tenant, seed, options{
-			pinned:      !fault.gentle,
-			patience:    patience,
-			losesLeases: fault.etcdLosesLeases && kind == harness.Etcd,
+		f.loads = append(f.loads, load.Start(t, c, tenant, seed, load.Options{
+			Pinned:      !fault.gentle,
+			Patience:    patience,
+			LosesLeases: fault.etcdLosesLeases && kind == harness.Etcd,
 		}))
 	}
 	f.writes(50)
@@ -129,15 +130,15 @@ func (fault fault) run(t *testing.T, kind harness.Kind, seed uint64) {
 		f.agree()
 	}
 	for _, l := range f.loads {
-		l.verify()
+		l.Verify()
 		if fault.gentle {
-			for _, failure := range l.failures {
+			for _, failure := range l.Failures() {
 				report := t.Errorf
 				if kind == harness.Etcd {
 					// etcd loses proposals that are on their way to a leader that leaves.
 					report = t.Logf
 				}
-				report("tenant %s: a client that knows all members got an error: %s", l.tenant, failure)
+				report("tenant %s: a client that knows all members got an error: %s", l.Tenant(), failure)
 			}
 		}
 	}
@@ -155,7 +156,7 @@ func (f *faulty) agree() {
 func (f *faulty) writes(n int64) {
 	f.t.Helper()
 	for _, l := range f.loads {
-		l.writes(n)
+		l.Writes(n)
 	}
 }
 
@@ -238,7 +239,7 @@ func killAll(f *faulty) {
 // pauseLeader stops the leader for longer than leases live. When it goes on, it must not treat them
 // as expired.
 func pauseLeader(f *faulty) {
-	const pause = (keptTTL + 2) * time.Second
+	const pause = (load.KeptTTL + 2) * time.Second
 	leader, others := f.leader()
 	leader.Pause()
 	time.Sleep(pause)
@@ -339,11 +340,11 @@ func catchUpBySnapshot(f *faulty) {
 	m.Kill()
 	var before []int64
 	for _, l := range f.loads {
-		before = append(before, l.broughtByAll())
+		before = append(before, l.BroughtByAll())
 	}
 	f.writes(100)
 	for i, l := range f.loads {
-		harness.Await(f.t, "a compaction of what the member had", func() bool { return l.compacted.Load() > before[i] })
+		harness.Await(f.t, "a compaction of what the member had", func() bool { return l.Compacted() > before[i] })
 	}
 	f.writes(150)
 	m.Start()

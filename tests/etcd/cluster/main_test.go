@@ -24,16 +24,17 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"tenure.dev/tests/etcd/load"
 	"tenure.dev/tests/harness"
 )
 
 const (
+	// patience is for clients that a fault may leave without a response.
+	patience = 2 * time.Second
 	// statusTimeout is for requests that a member can serve alone.
 	statusTimeout = 5 * time.Second
 	// attemptTimeout is for requests that may be repeated. It is longer than etcd waits for a
@@ -74,37 +75,13 @@ func chosen(kinds ...harness.Kind) []harness.Kind {
 // newClient returns a client with a connection of its own to these endpoints.
 func newClient(t testing.TB, endpoints ...string) *clientv3.Client {
 	t.Helper()
-	return dialled(t, endpoints)
-}
-
-// dialled is newClient with options for its connections.
-func dialled(t testing.TB, endpoints []string, options ...grpc.DialOption) *clientv3.Client {
-	t.Helper()
-	client, err := clientv3.New(clientv3.Config{
-		Endpoints: endpoints,
-		Logger:    zap.NewNop(),
-		// These are the values of a kube-apiserver.
-		DialKeepAliveTime:    30 * time.Second,
-		DialKeepAliveTimeout: 10 * time.Second,
-		// With these delays a member that comes back is soon used again.
-		DialOptions: append(options, grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.5, MaxDelay: 500 * time.Millisecond},
-			MinConnectTimeout: 5 * time.Second,
-		})),
-	})
-	harness.Must(t, err)
-	t.Cleanup(func() { _ = client.Close() })
-	return client
+	return load.Dial(t, endpoints)
 }
 
 // each returns a client for each member, in the order of the cluster's members.
 func each(t testing.TB, c *harness.Cluster, tenant string, options ...grpc.DialOption) []*clientv3.Client {
 	t.Helper()
-	var clients []*clientv3.Client
-	for _, endpoint := range c.Endpoints(tenant) {
-		clients = append(clients, dialled(t, []string{endpoint}, options...))
-	}
-	return clients
+	return load.Each(t, c.Endpoints(tenant), options...)
 }
 
 // statusOf asks a member for its status. It gives up soon, because a member knows its own status.

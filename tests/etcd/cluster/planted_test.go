@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tenure.dev/tests/etcd/history"
+	"tenure.dev/tests/etcd/load"
 	"tenure.dev/tests/harness"
 )
 
@@ -59,15 +60,12 @@ func (plant plant) run(t *testing.T) {
 	c := harness.StartCluster(t, harness.Tenured, 3, tenants, "--watch-progress-notify-interval", "1s")
 	leaderAmong(t, c.Members)
 	p := &planted{}
-	l := startLoad(t, c, tenants[0], 1, options{pinned: true, patience: harness.Hang, dial: []grpc.DialOption{plant.dial(p)}})
-	l.writes(50)
+	l := load.Start(t, c, tenants[0], 1, load.Options{Pinned: true, Patience: harness.Hang, Dial: []grpc.DialOption{plant.dial(p)}})
+	l.Writes(50)
 	p.armed.Store(true)
 	harness.Await(t, "the wrong to be done", p.struck.Load)
-	l.writes(50)
-	l.finish()
-	last := l.lastWrite()
-	l.endLeases()
-	l.endWatches(last)
+	l.Writes(50)
+	l.End()
 	violations := l.Check()
 	isFound := func(v history.Violation) bool { return slices.Contains(plant.found, v.Name) }
 	if len(plant.found) > 0 && !slices.ContainsFunc(violations, isFound) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tenure.dev/tests/etcd/load"
 	"tenure.dev/tests/harness"
 )
 
@@ -60,6 +61,6 @@ func (f *faulty) administer(m *harness.Member) {
 		run(writer, "tenant suspend copy-"+name, "")
 		run(reader, "tenant get copy-"+name, "suspended")
 		run(reader, "tenant delete "+name+" --yes", "")
-		run(reader, "tenant usage "+tenants[0], pods)
+		run(reader, "tenant usage "+tenants[0], load.Pods)
 	}
 }

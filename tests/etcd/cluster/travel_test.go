@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"tenure.dev/tests/etcd/history"
+	"tenure.dev/tests/etcd/load"
 	"tenure.dev/tests/harness"
 )
 
@@ -45,18 +46,18 @@ func TestMoveOfTenant(t *testing.T) {
 	harness.Must(t, err)
 
 	// The certificate says which tenant it is, and not the address.
-	l := startLoad(t, west, "default", 25, options{
-		patience: 2 * attemptTimeout, pinned: true, moves: true,
-		dial: []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(config))},
+	l := load.Start(t, west, "default", 25, load.Options{
+		Patience: 2 * attemptTimeout, Pinned: true, Moves: true,
+		Dial: []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(config))},
 	})
 	for range harness.ByTier(1, 5) {
 		for _, cell := range []string{"east", "west"} {
-			l.writes(1 + harness.ByTier[int64](30, 100))
+			l.Writes(1 + harness.ByTier[int64](30, 100))
 			tenurectl("tenant", "move", "acme", "--to-cell", cell)
 		}
 	}
-	time.Sleep(10 * pace)
-	l.verify()
+	time.Sleep(10 * load.Pace)
+	l.Verify()
 	for _, op := range l.Ops {
 		if op.Outcome == history.Unknown {
 			t.Errorf("a request failed: %v", op)

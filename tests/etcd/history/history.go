@@ -7,7 +7,7 @@
 // with the real time of the calls. So no search is needed, as it is for registers without
 // revisions. The load must meet these conditions:
 //
-//   - The tenant was empty, and no other client writes to it.
+//   - The tenant had the state Initial, and no other client writes to it.
 //   - Each value is put once.
 //   - No revision is compacted before a watch has received it. Otherwise no client may know the
 //     revision, which is reported.
@@ -161,6 +161,8 @@ type Promise struct {
 // History of one tenant. Many goroutines may use its methods. Its fields may be used when these
 // have ended.
 type History struct {
+	// Initial is the tenant before the first operation. None of its keys has a lease.
+	Initial State
 	Ops     []*Op
 	Watches []*Watch
 	Leases  map[int64]*Lease
@@ -169,9 +171,15 @@ type History struct {
 	mu    sync.Mutex
 }
 
-// New starts the clock of a history.
+// State is a whole tenant at one revision.
+type State struct {
+	Revision int64
+	KVs      []KV
+}
+
+// New starts the clock of a history that begins with an empty tenant.
 func New() *History {
-	return &History{start: time.Now(), Leases: map[int64]*Lease{}}
+	return &History{Initial: State{Revision: 1}, start: time.Now(), Leases: map[int64]*Lease{}}
 }
 
 // Now returns the time of the history's clock, which never jumps.
@@ -208,7 +216,10 @@ func (h *History) Promise(id int64, p Promise) {
 func (h *History) Revoked(id int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.Leases[id].Revoked = time.Since(h.start)
+	// A lease is unknown if the response to its grant was lost. It then has no keys.
+	if l := h.Leases[id]; l != nil && l.Revoked == 0 {
+		l.Revoked = time.Since(h.start)
+	}
 }
 
 // Violation is a fault that no correct etcd shows.

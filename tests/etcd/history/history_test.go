@@ -3,9 +3,37 @@ package history
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 )
+
+func TestHistoryGoesOnFromAnInitialState(t *testing.T) {
+	old := KV{Key: "a", Value: "old", Create: 3, Mod: 7, Version: 2}
+	tell := func(initial KV) *story {
+		s := newStory()
+		s.Initial = State{Revision: 9, KVs: []KV{initial}}
+		s.revision, s.keys["a"] = 9, old
+		s.Watch(everything("all")).Steps = []Step{{Kind: Started, Revision: 10}}
+		s.write(&Compare{Key: "a", Mod: 7}, Change{Key: "a", Value: "new"})
+		return s
+	}
+
+	s := tell(old)
+	if found := s.Check(); len(found) > 0 {
+		t.Errorf("nothing is wrong, got %v", found)
+	}
+	want := []Event{{KV: KV{Key: "a", Value: "new", Create: 3, Mod: 10, Version: 3}}}
+	if got := s.Revisions(); len(got) != 1 || !slices.Equal(got[0].Events, want) || !got[0].Begun.Before(got[0].Seen) {
+		t.Errorf("want one revision with %v, got %v", want, got)
+	}
+
+	other := old
+	other.Value = "other"
+	if len(tell(other).Check()) == 0 {
+		t.Error("a tenant that does not begin with its initial state is not found")
+	}
+}
 
 // A long history without a fault.
 func TestRight(t *testing.T) {

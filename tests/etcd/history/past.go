@@ -22,8 +22,8 @@ type past struct {
 	compactions []*Op
 	// places has the revision that each operation made.
 	places map[*Op]*revision
-	// last is the highest revision that any client saw.
-	last int64
+	// first is the revision of the initial state. last is the highest one that any client saw.
+	first, last int64
 }
 
 // revision is one write.
@@ -75,6 +75,10 @@ type sign struct {
 
 func (h *History) past(r *report) *past {
 	p := &past{report: r, revisions: map[int64]*revision{}, keys: map[string][]version{}}
+	p.first = h.Initial.Revision
+	for _, kv := range h.Initial.KVs {
+		p.keys[kv.Key] = []version{{mod: kv.Mod, live: true, kv: kv}}
+	}
 	for _, w := range h.Watches {
 		for _, step := range whole(w.Steps) {
 			p.last = max(p.last, step.headerRevision())
@@ -206,7 +210,7 @@ func (p *past) replay() {
 
 // holes reports revisions that no client saw, because every watch missed an event.
 func (p *past) holes() {
-	next := int64(2)
+	next := p.first + 1
 	for _, r := range p.ordered {
 		if r.number > next {
 			p.add("dropped event", "revisions %d to %d were brought by no watch and told to no client", next, r.number-1)

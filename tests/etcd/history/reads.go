@@ -28,6 +28,10 @@ func (p *past) readAnswer(op *Op) {
 			return
 		}
 	}
+	// What came before the initial state is not known.
+	if at < p.first {
+		return
+	}
 	want := p.list(op.Key, op.End, at)
 	// etcd counts all keys of the range, whatever the limit is.
 	if op.Count != int64(len(want)) {

@@ -1,4 +1,6 @@
-package cluster
+// Package load has the clients of one tenant: writers, readers, watches and leases, like those of
+// kube-apiservers. They record what they do and see, so that package history can judge it.
+package load
 
 import (
 	"context"
@@ -21,31 +23,29 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// pace is the time that a client rests between its operations. The load measures nothing.
-var pace = harness.ByTier(100*time.Millisecond, 50*time.Millisecond)
+// Pace is the time that a client rests between its operations. The load measures nothing.
+var Pace = harness.ByTier(100*time.Millisecond, 50*time.Millisecond)
 
 const (
-	// patience is for clients that a fault may leave without a response.
-	patience = 2 * time.Second
-	pods     = "/registry/pods/"
+	// Pods begins the keys that change most.
+	Pods     = "/registry/pods/"
 	podsEnd  = "/registry/pods0"
 	podCount = 30
 	registry = "/registry/"
 	theEnd   = "/registry0"
 )
 
-// load is the clients of one tenant, with the history of what they did and saw.
-type load struct {
+// Load is the clients of one tenant, with the history of what they did and saw.
+type Load struct {
 	*history.History
 	t       testing.TB
 	cluster *harness.Cluster
 	tenant  string
-	// perMember has a client for each member, which knows no other. The clients in shared know all
-	// members.
+	// perMember has a client for each member, which knows no other.
 	perMember []*clientv3.Client
-	// members has the members by their ids.
-	members map[uint64]*harness.Member
-	options
+	// shared has the clients that know all members.
+	shared []*clientv3.Client
+	Options
 
 	ctx      context.Context
 	stop     context.CancelFunc
@@ -62,52 +62,64 @@ type load struct {
 	failures []string
 }
 
-// options of a load.
-type options struct {
-	// pinned adds for each member a client that knows no other.
-	pinned bool
-	// patience limits the time that a client waits for a response.
-	patience time.Duration
-	// losesLeases means that leases may end although they are kept alive.
-	losesLeases bool
-	// moves means that members of another cell may serve the tenant.
-	moves bool
-	// dial are options of all clients' connections.
-	dial []grpc.DialOption
+// Options of a load.
+type Options struct {
+	// Pinned adds for each member a client that knows no other.
+	Pinned bool
+	// Patience limits the time that a client waits for a response.
+	Patience time.Duration
+	// LosesLeases means that leases may end although they are kept alive.
+	LosesLeases bool
+	// Moves means that members of another cell may serve the tenant.
+	Moves bool
+	// Starves means that the cell may be unable to renew a lease for longer than the lease lives.
+	// The history still judges whether a lease has ended too early.
+	Starves bool
+	// HasRealSizes pads the values to sizes of up to 1 MB.
+	HasRealSizes bool
+	// Slowdown multiplies the rests between operations, unless it is 0.
+	Slowdown int
+	// Initial is the state of a tenant that is not empty, as the End of an earlier load has left it.
+	Initial *history.State
+	// Members are those of the cluster by their ids. If it is nil, the tenant's endpoints are asked.
+	Members map[uint64]*harness.Member
+	// CompactsUpTo, if it is set, returns the revision that a compaction must not pass.
+	CompactsUpTo func() int64
+	// Dial are options of all clients' connections.
+	Dial []grpc.DialOption
 }
 
-// startLoad starts clients that know all members, and those that options asks for. There are always
+// Start starts clients that know all members, and those that options asks for. There are always
 // watches of both kinds of client.
-func startLoad(t testing.TB, c *harness.Cluster, tenant string, seed uint64, options options) *load {
+func Start(t testing.TB, c *harness.Cluster, tenant string, seed uint64, options Options) *Load {
 	t.Helper()
-	l := &load{
+	l := &Load{
 		History:   history.New(),
 		t:         t,
 		cluster:   c,
 		tenant:    tenant,
-		perMember: each(t, c, tenant, options.dial...),
-		members:   map[uint64]*harness.Member{},
-		options:   options,
+		perMember: Each(t, c.Endpoints(tenant), options.Dial...),
+		Options:   options,
 	}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	t.Cleanup(l.stop)
-	for i, client := range l.perMember {
-		status := answered(t, "status", func(ctx context.Context) (*clientv3.StatusResponse, error) {
-			return client.Status(ctx, client.Endpoints()[0])
-		})
-		l.members[status.Header.MemberId] = c.Members[i]
+	if options.Initial != nil {
+		l.History.Initial = *options.Initial
+	}
+	if l.Members == nil {
+		l.Members = MembersByID(t, c.Members, l.perMember)
 	}
 	l.startWatchers()
 	l.startLeases()
 	const workers = 5
 	shared := workers
-	if options.pinned {
+	if options.Pinned {
 		shared = 2
 	}
 	for i := range shared {
-		l.startWorker(fmt.Sprintf("shared%d", i), dialled(t, c.Endpoints(tenant), options.dial...), seed, true)
+		l.startWorker(fmt.Sprintf("shared%d", i), l.dialAll(), seed, true)
 	}
-	if options.pinned {
+	if options.Pinned {
 		for i, client := range l.perMember {
 			l.startWorker("only-"+c.Members[i].Name, client, seed, false)
 		}
@@ -116,10 +128,27 @@ func startLoad(t testing.TB, c *harness.Cluster, tenant string, seed uint64, opt
 	return l
 }
 
+// dialAll returns a new client that knows all members.
+func (l *Load) dialAll() *clientv3.Client {
+	client := Dial(l.t, l.cluster.Endpoints(l.tenant), l.Dial...)
+	l.shared = append(l.shared, client)
+	return client
+}
+
+// Close ends the connections of a load that has ended.
+func (l *Load) Close() {
+	for _, client := range slices.Concat(l.perMember, l.shared) {
+		_ = client.Close()
+	}
+}
+
+// pace returns the time that a client rests between its operations.
+func (l *Load) pace() time.Duration { return Pace * time.Duration(max(1, l.Slowdown)) }
+
 // worker is one client. It remembers the last state that it saw of each key, as a kube-apiserver's
 // cache does.
 type worker struct {
-	*load
+	*Load
 	name   string
 	client *clientv3.Client
 	random *rand.Rand
@@ -129,23 +158,23 @@ type worker struct {
 	strict bool
 }
 
-func (l *load) startWorker(name string, client *clientv3.Client, seed uint64, strict bool) {
+func (l *Load) startWorker(name string, client *clientv3.Client, seed uint64, strict bool) {
 	var stream uint64
 	for _, r := range l.tenant + name {
 		stream = stream*31 + uint64(r)
 	}
-	w := &worker{load: l, name: name, client: client, known: map[string]int64{}, strict: strict}
+	w := &worker{Load: l, name: name, client: client, known: map[string]int64{}, strict: strict}
 	w.random = rand.New(rand.NewPCG(seed, stream))
 	l.running.Go(func() {
 		for l.ctx.Err() == nil {
 			w.step()
-			rest(l.ctx, pace/2+time.Duration(w.random.Int64N(int64(pace))))
+			Rest(l.ctx, l.pace()/2+time.Duration(w.random.Int64N(int64(l.pace()))))
 		}
 	})
 }
 
-// rest waits for a time. It returns false if the context ends first.
-func rest(ctx context.Context, pause time.Duration) bool {
+// Rest waits for a time. It returns false if the context ends first.
+func Rest(ctx context.Context, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):
 		return true
@@ -154,27 +183,40 @@ func rest(ctx context.Context, pause time.Duration) bool {
 	}
 }
 
-// writes waits until n more writes were acknowledged.
-func (l *load) writes(n int64) {
+// Writes waits until n more writes were acknowledged.
+func (l *Load) Writes(n int64) {
 	l.t.Helper()
 	until := l.done.Load() + n
 	harness.Await(l.t, fmt.Sprintf("%d more writes of tenant %s", n, l.tenant), func() bool { return l.done.Load() >= until })
 }
 
+// Tenant returns the name of the tenant.
+func (l *Load) Tenant() string { return l.tenant }
+
+// Compacted returns the revision of the last acknowledged compaction.
+func (l *Load) Compacted() int64 { return l.compacted.Load() }
+
+// Failures returns the errors of the clients that know all members. The load must have ended.
+func (l *Load) Failures() []string { return l.failures }
+
 // finish ends the clients. Watches and leases go on.
-func (l *load) finish() {
+func (l *Load) finish() {
 	l.stop()
 	l.running.Wait()
 }
 
 func (w *worker) value() string {
 	w.puts++
-	return fmt.Sprintf("%s-%s-%d", w.tenant, w.name, w.puts)
+	label := fmt.Sprintf("%s-%d-%s-%d", w.tenant, w.History.Initial.Revision, w.name, w.puts)
+	if w.HasRealSizes {
+		return Sized(label, realSize(w.random))
+	}
+	return label
 }
 
 // step does one operation.
 func (w *worker) step() {
-	key := fmt.Sprintf("%s%02d", pods, w.random.IntN(podCount))
+	key := fmt.Sprintf("%s%02d", Pods, w.random.IntN(podCount))
 	known := &history.Compare{Key: key, Mod: w.known[key]}
 	switch n := w.random.IntN(100); {
 	case n < 35:
@@ -193,16 +235,16 @@ func (w *worker) step() {
 	case n < 76:
 		w.read(history.Op{Key: key, Serializable: true})
 	case n < 84:
-		w.read(history.Op{Key: pods, End: podsEnd})
+		w.read(history.Op{Key: Pods, End: podsEnd})
 	case n < 91:
-		w.read(history.Op{Key: pods, End: podsEnd, Serializable: true})
+		w.read(history.Op{Key: Pods, End: podsEnd, Serializable: true})
 	case n < 94:
 		w.read(history.Op{Key: registry, End: theEnd, CountOnly: true})
 	case n < 97:
-		w.read(history.Op{Key: pods, End: podsEnd, Limit: 7})
+		w.read(history.Op{Key: Pods, End: podsEnd, Limit: 7})
 	default:
 		// A list of several pages reads the later ones at the revision of the first.
-		w.read(history.Op{Key: pods, End: podsEnd, At: w.known[key]})
+		w.read(history.Op{Key: Pods, End: podsEnd, At: w.known[key]})
 	}
 }
 
@@ -214,13 +256,13 @@ func (w *worker) write(compare *history.Compare, changes ...history.Change) {
 
 // send sends a write as a plain put or delete if it has one change and no condition. Otherwise it
 // sends a txn.
-func (l *load) send(ctx context.Context, client *clientv3.Client, op *history.Op) (*etcdserverpb.ResponseHeader, error) {
+func (l *Load) send(ctx context.Context, client *clientv3.Client, op *history.Op) (*etcdserverpb.ResponseHeader, error) {
 	var changes []clientv3.Op
 	for _, c := range op.Changes {
 		if c.Delete {
 			changes = append(changes, clientv3.OpDelete(c.Key))
 		} else {
-			changes = append(changes, clientv3.OpPut(c.Key, c.Value, clientv3.WithLease(clientv3.LeaseID(c.Lease))))
+			changes = append(changes, clientv3.OpPut(c.Key, Padded(c.Value), clientv3.WithLease(clientv3.LeaseID(c.Lease))))
 		}
 	}
 	if op.Compare == nil && len(changes) == 1 {
@@ -301,7 +343,7 @@ func (w *worker) learn(op *history.Op) {
 
 // record makes a call and adds it to the history.
 func (w *worker) record(op *history.Op, call func(context.Context) (*etcdserverpb.ResponseHeader, error)) {
-	err := w.load.record(op, call)
+	err := w.Load.record(op, call)
 	if err != nil && w.strict && !errors.Is(err, rpctypes.ErrCompacted) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -309,13 +351,13 @@ func (w *worker) record(op *history.Op, call func(context.Context) (*etcdserverp
 	}
 }
 
-func (l *load) record(op *history.Op, call func(context.Context) (*etcdserverpb.ResponseHeader, error)) error {
+func (l *Load) record(op *history.Op, call func(context.Context) (*etcdserverpb.ResponseHeader, error)) error {
 	runs := map[uint64]int64{}
-	for id, m := range l.members {
+	for id, m := range l.Members {
 		runs[id] = m.Run()
 	}
 	// The context is not that of the load: the end of the load should not leave an outcome unknown.
-	ctx, cancel := context.WithTimeout(context.Background(), l.patience)
+	ctx, cancel := context.WithTimeout(context.Background(), l.Patience)
 	defer cancel()
 	op.Call = l.Now()
 	header, err := call(ctx)
@@ -324,8 +366,8 @@ func (l *load) record(op *history.Op, call func(context.Context) (*etcdserverpb.
 	case err == nil:
 		op.Revision = header.Revision
 		// A member's responses must get newer for as long as its process lives.
-		m := l.members[header.MemberId]
-		if m == nil && !l.moves {
+		m := l.Members[header.MemberId]
+		if m == nil && !l.Moves {
 			l.t.Errorf("answered by member %x, which nobody knows: %v", header.MemberId, op)
 		}
 		if m != nil {
@@ -355,24 +397,28 @@ func refusal(err error) bool {
 func kvs(from []*mvccpb.KeyValue) []history.KV {
 	var kvs []history.KV
 	for _, kv := range from {
-		kvs = append(kvs, *keyValue(kv))
+		kvs = append(kvs, KV(kv))
 	}
 	return kvs
 }
 
-func keyValue(kv *mvccpb.KeyValue) *history.KV {
-	return &history.KV{
-		Key: string(kv.Key), Value: string(kv.Value),
+// KV returns a key as a history has it, which is with the label of its value.
+func KV(kv *mvccpb.KeyValue) history.KV {
+	return history.KV{
+		Key: string(kv.Key), Value: Label(kv.Value),
 		Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease,
 	}
 }
 
 // compact discards, now and then, most of the history that every watch of all keys has received.
-func (l *load) compact() {
+func (l *Load) compact() {
 	const kept = 30
-	for rest(l.ctx, pace) {
-		brought := l.broughtByAll() - kept
-		if brought < l.compacted.Load()+2*kept {
+	for Rest(l.ctx, l.pace()) {
+		brought := l.BroughtByAll() - kept
+		if l.CompactsUpTo != nil {
+			brought = min(brought, l.CompactsUpTo())
+		}
+		if brought < max(l.compacted.Load(), l.History.Initial.Revision)+2*kept {
 			continue
 		}
 		op := &history.Op{Client: "compactor", Kind: history.Compact, At: brought}

@@ -1,4 +1,4 @@
-package cluster
+package load
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // watcher records one watch, which its client resumes by itself.
 type watcher struct {
 	*history.Watch
-	load   *load
+	load   *Load
 	client *clientv3.Client
 	opts   []clientv3.OpOption
 	// asks makes the watcher request progress now and then.
@@ -28,25 +28,25 @@ type watcher struct {
 }
 
 // startWatchers starts three watches at every member, and one of a client that knows all members.
-func (l *load) startWatchers() {
+func (l *Load) startWatchers() {
 	for i, client := range l.perMember {
 		name := l.cluster.Members[i].Name
 		l.startWatcher(&watcher{client: client, all: true, Watch: &history.Watch{
 			Name: name + "/all", Key: registry, End: theEnd, PrevKV: true,
 		}})
 		l.startWatcher(&watcher{client: client, asks: true, opts: []clientv3.OpOption{clientv3.WithProgressNotify()}, Watch: &history.Watch{
-			Name: name + "/pods", Key: pods, End: podsEnd,
+			Name: name + "/pods", Key: Pods, End: podsEnd,
 		}})
 		l.startWatcher(&watcher{client: client, opts: []clientv3.OpOption{clientv3.WithFragment()}, Watch: &history.Watch{
-			Name: name + "/one", Key: pods + "00",
+			Name: name + "/one", Key: Pods + "00",
 		}})
 	}
-	l.startWatcher(&watcher{client: dialled(l.t, l.cluster.Endpoints(l.tenant), l.dial...), all: true, asks: true, Watch: &history.Watch{
+	l.startWatcher(&watcher{client: l.dialAll(), all: true, asks: true, Watch: &history.Watch{
 		Name: "shared/all", Key: registry, End: theEnd, PrevKV: true,
 	}})
 }
 
-func (l *load) startWatcher(w *watcher) {
+func (l *Load) startWatcher(w *watcher) {
 	w.load = l
 	if w.End != "" {
 		w.opts = append(w.opts, clientv3.WithRange(w.End))
@@ -66,15 +66,16 @@ func (l *load) startWatcher(w *watcher) {
 
 // ask requests progress on the watch's stream.
 func (w *watcher) ask() {
-	for rest(w.ctx, 10*pace) {
+	for Rest(w.ctx, 10*w.load.pace()) {
 		// The request may fail while the stream is down.
 		_ = w.client.RequestProgress(w.ctx)
 	}
 }
 
 func (w *watcher) run() {
-	next := int64(2)
-	for w.ctx.Err() == nil {
+	w.reach(w.load.History.Initial.Revision)
+	next := w.done.Load() + 1
+	for ; w.ctx.Err() == nil; Rest(w.ctx, Pace) {
 		w.step(history.Step{Kind: history.Started, Revision: next})
 		for resp := range w.client.Watch(w.ctx, w.Key, append(w.opts, clientv3.WithRev(next))...) {
 			switch {
@@ -96,9 +97,9 @@ func (w *watcher) run() {
 func (w *watcher) response(resp clientv3.WatchResponse) {
 	step := history.Step{Kind: history.Response, Revision: resp.Header.Revision, Member: w.member(resp)}
 	for _, e := range resp.Events {
-		event := history.Event{Delete: e.Type == clientv3.EventTypeDelete, KV: *keyValue(e.Kv)}
+		event := history.Event{Delete: e.Type == clientv3.EventTypeDelete, KV: KV(e.Kv)}
 		if e.PrevKv != nil {
-			event.Prev = keyValue(e.PrevKv)
+			event.Prev = new(KV(e.PrevKv))
 		}
 		step.Events = append(step.Events, event)
 	}
@@ -107,7 +108,7 @@ func (w *watcher) response(resp clientv3.WatchResponse) {
 }
 
 func (w *watcher) member(resp clientv3.WatchResponse) string {
-	if m := w.load.members[resp.Header.MemberId]; m != nil {
+	if m := w.load.Members[resp.Header.MemberId]; m != nil {
 		return m.Name
 	}
 	return fmt.Sprintf("%x", resp.Header.MemberId)
@@ -122,8 +123,8 @@ func (w *watcher) reach(revision int64) {
 	w.done.Store(max(w.done.Load(), revision))
 }
 
-// broughtByAll returns the revision up to which some watch of all keys has received everything.
-func (l *load) broughtByAll() int64 {
+// BroughtByAll returns the revision up to which some watch of all keys has received everything.
+func (l *Load) BroughtByAll() int64 {
 	var most int64
 	for _, w := range l.watchers {
 		if w.all {
@@ -134,7 +135,7 @@ func (l *load) broughtByAll() int64 {
 }
 
 // endWatches waits until every watch has received the last revision, and ends them all.
-func (l *load) endWatches(last int64) {
+func (l *Load) endWatches(last int64) {
 	for _, w := range l.watchers {
 		harness.Await(l.t, fmt.Sprintf("watch %s of tenant %s to reach revision %d", w.Name, l.tenant, last), func() bool { return w.done.Load() >= last })
 	}

@@ -1,4 +1,4 @@
-package cluster
+package load
 
 import (
 	"context"
@@ -8,39 +8,45 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tenure.dev/tests/etcd/history"
-
 	"tenure.dev/tests/harness"
 )
 
-// verify ends the load, with all members up again, and judges it: what the clients saw, that all
+// Verify ends the load, with all members up again, and judges it: what the clients saw, that all
 // kept leases live, and that all members have the same data.
-func (l *load) verify() {
+func (l *Load) Verify() {
+	l.t.Helper()
+	last := l.End()
+	l.Judge()
+	l.equalMembers(last)
+}
+
+// End completes the history, and returns its last revision. All members must be up.
+func (l *Load) End() int64 {
 	l.t.Helper()
 	l.finish()
 	last := l.lastWrite()
 	l.endLeases()
 	l.endWatches(last)
-	l.judge()
-	l.equalMembers(last)
+	return last
 }
 
 // lastWrite makes a write that every watch receives, and returns its revision.
-func (l *load) lastWrite() int64 {
+func (l *Load) lastWrite() int64 {
 	l.t.Helper()
 	op := &history.Op{}
-	for i := 0; ; i++ {
-		op = &history.Op{Client: "last", Kind: history.Write, Changes: []history.Change{{Key: pods + "00", Value: fmt.Sprintf("%s-last-%d", l.tenant, i)}}}
+	for i := range harness.Attempts(harness.Hang) {
+		op = &history.Op{Client: "last", Kind: history.Write, Changes: []history.Change{{Key: Pods + "00", Value: fmt.Sprintf("%s-last-%d", l.tenant, i)}}}
 		l.through(i, op)
 		if op.Outcome == history.OK {
 			return op.Revision
 		}
-		if op.Return > op.Call+harness.Hang || i > 100 {
-			l.t.Fatalf("no member takes a write any more: %v", op)
-		}
 	}
+	l.t.Fatalf("no member takes a write any more: %v", op)
+	return 0
 }
 
-func (l *load) judge() {
+// Judge fails the test for each violation in the history, which must have ended.
+func (l *Load) Judge() {
 	l.t.Helper()
 	unknown, events, progress := 0, 0, 0
 	for _, op := range l.Ops {
@@ -59,7 +65,7 @@ func (l *load) judge() {
 	l.t.Logf("tenant %s: %d operations, of %d the outcome is unknown, %d leases; %d watches brought %d events and %d times progress",
 		l.tenant, len(l.Ops), unknown, len(l.Leases), len(l.Watches), events, progress)
 	for _, violation := range l.Check() {
-		if l.losesLeases && violation.Name == "lost lease" {
+		if l.LosesLeases && violation.Name == "lost lease" {
 			continue
 		}
 		l.t.Errorf("tenant %s: %v", l.tenant, violation)
@@ -68,19 +74,20 @@ func (l *load) judge() {
 
 // equalMembers compares the hashes of all members at the same revision, before and after a
 // compaction.
-func (l *load) equalMembers(last int64) {
+func (l *Load) equalMembers(last int64) {
 	l.t.Helper()
-	l.equalHashes(last)
+	l.EqualHashes(last)
 	// The compaction stops short of the last revision. For the revision of its compaction etcd
 	// returns sometimes the hash from before, and sometimes the one from after.
 	for _, compacted := range []int64{last - 50, last - 1} {
 		// The revision may be compacted already, or not exist yet. Neither matters here.
 		_, _ = l.perMember[0].Compact(harness.Context(l.t), compacted)
-		l.equalHashes(last)
+		l.EqualHashes(last)
 	}
 }
 
-func (l *load) equalHashes(revision int64) {
+// EqualHashes compares the hashes of all members at a revision.
+func (l *Load) EqualHashes(revision int64) {
 	l.t.Helper()
 	var first *clientv3.HashKVResponse
 	for i, client := range l.perMember {
