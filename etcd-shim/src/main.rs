@@ -102,6 +102,10 @@ fn start(command_line: CommandLine) -> ExitCode {
     fatal_signals::record_them();
     #[cfg(debug_assertions)]
     planted_bug::plant_if_asked();
+    // For the storm's small form. It is no flag, because no user has a reason to set it.
+    if std::env::var_os("TENURE_SMALL_LEVELS").is_some_and(|value| value == "1") {
+        tenure_storage::SMALL_LEVELS.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
     if let Err(error) = logging::start(&command_line.log) {
         return fail(&format!("open the log: {error}"));
     }

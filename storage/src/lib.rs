@@ -69,7 +69,7 @@ pub use crate::command::{ArrivalCommand, Command, Envelope, MembersCommand, Tena
 #[doc(hidden)]
 pub use crate::engine::RocksLog;
 #[cfg(feature = "rocksdb")]
-pub use crate::engine::{Backlog, Pace, PurgeError, RocksEngine, RocksOptions};
+pub use crate::engine::{Backlog, Pace, PurgeError, RocksEngine, RocksOptions, SMALL_LEVELS};
 pub use crate::engine::{Engine, MemoryEngine};
 pub use crate::error::{ArrivalRefusal, Fault, MoveRefusal, ReadError, Refusal};
 #[doc(hidden)]

@@ -32,4 +32,4 @@ pub use self::memory::MemoryEngine;
 #[cfg(feature = "rocksdb")]
 pub(crate) use self::rocks::NewestVersion;
 #[cfg(feature = "rocksdb")]
-pub use self::rocks::{Backlog, Pace, PurgeError, RocksEngine, RocksLog, RocksOptions};
+pub use self::rocks::{Backlog, Pace, PurgeError, RocksEngine, RocksLog, RocksOptions, SMALL_LEVELS};

@@ -49,8 +49,8 @@ use self::database::{Database, fault, handle_in, is_shutdown};
 use self::deaths::Dead;
 use self::directory::{ACTIVE, NAME_PREFIX, active_name, remove_others};
 pub(crate) use self::newest::NewestVersion;
-pub use self::options::RocksOptions;
 use self::options::database_options;
+pub use self::options::{RocksOptions, SMALL_LEVELS};
 use self::pacing::Pacer;
 use self::pass::Pass;
 pub use self::pass::{Pace, PurgeError};
@@ -161,6 +161,7 @@ impl RocksEngine {
     }
 
     fn open_with(dir: &Path, options: &RocksOptions, newest_bytes: usize) -> Result<Self, Fault> {
+        let options = &options.in_force();
         tenure_durable::create_directories(dir, tenure_durable::USUAL_DIRECTORY)?;
         let name = active_name(dir)?;
         remove_others(dir, Some(&name), None)?;
@@ -217,12 +218,6 @@ impl RocksEngine {
     pub fn keep_free(&self, bytes: u64) {
         self.upkeep.budget.reserve_bytes.store(bytes, Ordering::Relaxed);
         self.upkeep.admit_compactions();
-    }
-
-    /// Internal. Returns the bytes of the writes in memory.
-    #[doc(hidden)]
-    pub fn unflushed_bytes(&self) -> u64 {
-        self.current().unflushed_bytes()
     }
 
     /// Internal. Begins a flush for the sake of the disk's room, unless that would crowd level 0.
@@ -323,11 +318,10 @@ impl RocksEngine {
 
     /// Frees a cleared range now if the range is large. Otherwise the collector counts its rows.
     fn free_cleared(&self, lower: &[u8], upper: &[u8]) -> Result<(), PurgeError> {
-        let mut pass = Pass::new(&self.upkeep, Pace::Full, &|| true);
         let buffer_bytes = self.options.write_buffer_bytes as u64;
         let worth_bytes = buffer_bytes / PART_OF_FILE;
         let table_bytes = self.file_bytes(lower, upper);
-        let blob_bytes = relocate::pointed_bytes(&pass, lower, upper)?;
+        let blob_bytes = relocate::pointed_bytes(&Pass::new(&self.upkeep, Pace::Quiet, &|| true), lower, upper)?;
         let dead = Dead::new(table_bytes, blob_bytes);
 
         if table_bytes + blob_bytes < worth_bytes || !self.has_room_to_flush() {
@@ -336,7 +330,8 @@ impl RocksEngine {
             return Ok(());
         }
 
-        let mut free = || {
+        let free = || {
+            let mut pass = Pass::new(&self.upkeep, Pace::Full, &|| true);
             self.drop_files(lower, upper, VIEWS_PATIENCE)?;
             let horizon = merge::horizon(&mut pass)?;
             merge::merge_range(&mut pass, horizon, lower, upper)?;

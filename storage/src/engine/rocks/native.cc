@@ -9,6 +9,7 @@
 
 #include "rocksdb/compaction_filter.h"
 #include "rocksdb/db.h"
+#include "rocksdb/env.h"
 #include "rocksdb/file_system.h"
 #include "rocksdb/sst_file_manager.h"
 #include "rocksdb/sst_file_reader.h"
@@ -70,6 +71,27 @@ tenure_bytes BytesOf(const Slice& slice) { return {slice.data(), slice.size()}; 
 char* ErrorOf(const Status& status) {
   return status.ok() ? nullptr : strdup(status.ToString().c_str());
 }
+
+// The file system, as a database sees it.
+//
+// RocksDB asks for the sizes of the disk's requests at each open and at each compaction. It opens
+// the directory for that without O_CLOEXEC, so a child of the host could inherit the directory. The
+// sizes are not needed: no file is read directly, and the kernel limits a read-ahead by itself.
+class DatabaseFiles : public FileSystemWrapper {
+ public:
+  using FileSystemWrapper::FileSystemWrapper;
+
+  const char* Name() const override { return "TenureDatabaseFiles"; }
+
+  Status RegisterDbPaths(const std::vector<std::string>&) override { return Status::OK(); }
+
+  Status UnregisterDbPaths(const std::vector<std::string>&) override { return Status::OK(); }
+
+  FileOptions OptimizeForCompactionTableRead(const FileOptions& of_file,
+                                             const ImmutableDBOptions& of_db) const override {
+    return FileSystem::OptimizeForCompactionTableRead(of_file, of_db);
+  }
+};
 
 // The file system, as the manager of files sees it.
 //
@@ -173,6 +195,12 @@ extern "C" {
 bool tenure_headers_fit() {
   return GetRocksVersionAsString(false) ==
          std::to_string(ROCKSDB_MAJOR) + "." + std::to_string(ROCKSDB_MINOR);
+}
+
+void tenure_options_use_own_files(rocksdb_options_t* options) {
+  // Never destroyed, because a database may still be open at the exit.
+  static Env* env = NewCompositeEnv(std::make_shared<DatabaseFiles>(FileSystem::Default())).release();
+  options->rep.env = env;
 }
 
 std::shared_ptr<SstFileManager>* tenure_manager_create(rocksdb_options_t* options) {

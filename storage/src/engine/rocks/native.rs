@@ -46,6 +46,7 @@ type VisitRow = unsafe extern "C" fn(*mut c_void, RawBytes, RawBytes, bool) -> b
 
 unsafe extern "C" {
     safe fn tenure_headers_fit() -> bool;
+    fn tenure_options_use_own_files(options: *mut ffi::rocksdb_options_t);
     fn tenure_manager_create(options: *mut ffi::rocksdb_options_t) -> *mut c_void;
     fn tenure_manager_destroy(manager: *mut c_void);
     fn tenure_manager_admit(manager: *mut c_void, input_bytes: u64);
@@ -70,6 +71,15 @@ impl RawBytes {
     unsafe fn get<'a>(self) -> &'a [u8] {
         // SAFETY: The caller promises it.
         unsafe { std::slice::from_raw_parts(self.data, self.length) }
+    }
+}
+
+/// Keeps a database from opening its directory in a way that a child process inherits.
+pub(super) fn hide_directory_from_children(options: &mut Options) {
+    // With other headers, `FileManager::install` refuses the database.
+    if tenure_headers_fit() {
+        // SAFETY: `options` is borrowed exclusively while its pointer is used.
+        unsafe { tenure_options_use_own_files(options.as_raw_ptr()) }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The settings of RocksDB: those that a caller chooses, and those that follow from them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor,
     DBCompressionType, Options,
@@ -21,6 +23,15 @@ pub(super) const BLOB_FILE_BYTES: u64 = 32 << 20;
 /// Bytes of a file that go to the disk together.
 const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
 
+/// Internal. For tests: engines that are opened from then on reach several levels with some MB.
+#[doc(hidden)]
+pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
+
+/// The sizes of such an engine: its write buffers, its upper level, and each further level's factor.
+const SMALL_WRITE_BUFFER_BYTES: usize = 4 << 20;
+const SMALL_LEVEL_BYTES: u64 = 128 << 10;
+const SMALL_LEVEL_FACTOR: f64 = 3.0;
+
 /// Memory and threads of one engine.
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
@@ -35,6 +46,15 @@ pub struct RocksOptions {
 impl Default for RocksOptions {
     fn default() -> Self {
         RocksOptions { block_cache_bytes: 128 << 20, write_buffer_bytes: 64 << 20, background_threads: 2 }
+    }
+}
+
+impl RocksOptions {
+    /// Returns the options with which an engine is really opened.
+    pub(super) fn in_force(&self) -> Self {
+        let is_small = SMALL_LEVELS.load(Ordering::Relaxed);
+        let write_buffer_bytes = if is_small { SMALL_WRITE_BUFFER_BYTES } else { self.write_buffer_bytes };
+        RocksOptions { write_buffer_bytes, ..self.clone() }
     }
 }
 
@@ -64,6 +84,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     let db = Options::default().get_options_from_string([no_room_ahead, file_checksums, one_piece_at_a_time].join(";"));
     let mut db = db.expect("RocksDB has such options");
 
+    native::hide_directory_from_children(&mut db);
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_atomic_flush(true);
@@ -156,6 +177,11 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         // compaction of level 0 rewrites each file that it touches in the level below. So the files
         // and that level are small.
         cf.set_max_bytes_for_level_base(write_buffer_bytes as u64 / 4);
+    }
+
+    if SMALL_LEVELS.load(Ordering::Relaxed) {
+        cf.set_max_bytes_for_level_base(SMALL_LEVEL_BYTES);
+        cf.set_max_bytes_for_level_multiplier(SMALL_LEVEL_FACTOR);
     }
     cf
 }
