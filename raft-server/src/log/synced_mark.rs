@@ -11,7 +11,8 @@
 //! the sync and is not synced itself. So it costs a write into the system's memory, which survives
 //! the end of the process. A power failure may leave an older version, which says less, or garbage,
 //! which says nothing. Before a write that shortens the log, which is rare, the mark is lowered and
-//! synced, because every older version would say more.
+//! synced, because every older version would say more. The first version is synced too. A start
+//! without a mark keeps a copy of the newest file for ever, and with it values that get deleted.
 //!
 //! ```text
 //! check u32 le (CRC-32 of the rest), last index u64 le, term u64 le, vote u64 le
@@ -94,11 +95,13 @@ impl MarkFile {
     }
 
     pub(super) fn say(&mut self, mark: Mark) -> io::Result<()> {
-        if mark != self.said {
-            self.file.write_all_at(&mark.encode(), 0)?;
-            self.said = mark;
+        if mark == self.said {
+            return Ok(());
         }
-        Ok(())
+
+        self.file.write_all_at(&mark.encode(), 0)?;
+        let is_first = std::mem::replace(&mut self.said, mark) == Mark::default();
+        if is_first { self.file.sync_data() } else { Ok(()) }
     }
 
     /// Lowers the mark before a write that leaves the log with nothing after this index. Synced on
