@@ -270,6 +270,14 @@ impl<R: Send + 'static> Handle<R> {
         self.shared.log.upgrade().map_or(Ok(()), |log| log.verify_through(applied_index))
     }
 
+    /// Internal. Lets the log take so many more bytes of a leader's entries. The message that uses
+    /// them up is the last: the log is then [paused](crate::Config::append_paused) until the next
+    /// call. Without a call there is no limit.
+    #[doc(hidden)]
+    pub fn allow_appends(&self, bytes: u64) {
+        self.shared.allowed_append_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     /// Internal. Begins a new file of the log, unless no entry was appended since the last seal of
     /// this run. Returns an index for [`Handle::purge_log`]: the older files hold no entry of the
     /// log after it. That entry need not be committed. Blocks.

@@ -1,7 +1,7 @@
 //! The state that a member's threads and its handles share: waiting proposals, the published
 //! status, and the way to stop.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock};
@@ -45,6 +45,8 @@ pub(crate) struct Shared<R> {
     pub(crate) events: EventSender<NodeEvent<R>>,
     pub(crate) stopping: AtomicBool,
     pub(crate) faulted: AtomicBool,
+    /// Bytes of a leader's entries that the log may still take. At 0 the log is paused.
+    pub(crate) allowed_append_bytes: AtomicU64,
     pub(crate) replies: Replies,
 }
 

@@ -208,6 +208,7 @@ pub(crate) fn assemble<S: StateMachine>(
         events: event_sender,
         stopping: AtomicBool::new(false),
         faulted: AtomicBool::new(false),
+        allowed_append_bytes: AtomicU64::new(u64::MAX),
         replies,
     });
     let writes = Arc::new(WriteQueue::default());

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Weak};
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::member::disk;
 use crate::member::inner::Inner;
@@ -17,7 +17,8 @@ pub(crate) async fn watch_disk(cell: Weak<Inner>) {
     // that could free space stays.
     let mut handed_over: Option<Instant> = None;
     let mut pause = disk::HAND_OVER_PERIOD;
-    while wait_for_look(&cell).await.is_some() {
+    while let Some(period) = cell.upgrade().map(|cell| cell.disk.look_period()) {
+        sleep(period).await;
         let Some(cell) = cell.upgrade() else { return };
 
         look(&cell).await;
@@ -43,25 +44,12 @@ pub(crate) async fn watch_disk(cell: Weak<Inner>) {
     }
 }
 
-/// Waits until the next look is due. A member that catches up writes as fast as its disk allows. So
-/// the room for its log is read much more often meanwhile, if little is left.
-async fn wait_for_look(cell: &Weak<Inner>) -> Option<()> {
-    let due = Instant::now() + cell.upgrade()?.disk.look_period();
-    while cell.upgrade()?.disk.is_log_short() && Instant::now() + disk::LOG_LOOK_PERIOD < due {
-        sleep(disk::LOG_LOOK_PERIOD).await;
-        let cell = cell.upgrade()?;
-        cell.disk.look_for_log(cell.store.engine());
-    }
-
-    sleep_until(due).await;
-    Some(())
-}
-
 async fn look(cell: &Arc<Inner>) {
     let cell = Arc::clone(cell);
     let compacting = Arc::clone(&cell.compacting).read_owned().await;
     let looked = tenure_tasks::spawn_blocking("disk", move || {
         cell.disk.look_with(cell.store.engine());
+        cell.raft.allow_appends(cell.disk.allowed_append_bytes());
         cell.peers.keep_free(cell.disk.snapshot_kept_bytes());
         drop(cell);
         drop(compacting);

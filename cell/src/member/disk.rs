@@ -12,7 +12,8 @@
 //! The member still stores what the other members write, because it cannot refuse that. Below a
 //! quarter of the reserve's fixed part it accepts no log entries from them either
 //! ([`Config::append_paused`](tenure_raft_server::Config::append_paused)), and lags until there is
-//! space.
+//! space. A member that catches up writes as fast as its disk allows. So each look at the disk also
+//! says how many bytes of entries the member may accept until the next look.
 //!
 //! The reserve is also the room in which the engine frees dead values (docs/design/storage.md, "The
 //! disk's budget"). So the default reserve grows with the data. What the engine has borrowed of the
@@ -46,8 +47,9 @@ const GAP_BYTES_MAX: u64 = 4 << 20;
 const NEAR_BYTES: u64 = 256 << 20;
 const NEAR_LOOK_PERIOD: Duration = Duration::from_millis(50);
 
-/// The same time for the room that the log needs. At a GB a second, 5 MB arrive meanwhile.
-pub(crate) const LOG_LOOK_PERIOD: Duration = Duration::from_millis(5);
+/// The log may take this part of its room between two looks. An entry needs room in the log and in
+/// the state, and the entries of the look before may not be written yet.
+const LOG_PART_PER_LOOK: u64 = 4;
 
 /// How often the free bytes are read.
 pub const LOOK_PERIOD: Duration = Duration::from_millis(500);
@@ -70,6 +72,8 @@ pub struct Disk {
     /// The free bytes, as they count for clients' writes.
     usable_bytes: AtomicU64,
     total_bytes: AtomicU64,
+    /// The free bytes beyond those that the log must leave.
+    log_room_bytes: AtomicU64,
     is_full: AtomicBool,
     append_paused: Arc<AtomicBool>,
 }
@@ -89,6 +93,7 @@ impl Disk {
             usable_bytes: AtomicU64::new(free_bytes),
             free_bytes: AtomicU64::new(free_bytes),
             total_bytes: AtomicU64::new(total_bytes),
+            log_room_bytes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             append_paused: Arc::default(),
         };
@@ -151,21 +156,9 @@ impl Disk {
         if is_near { NEAR_LOOK_PERIOD } else { LOOK_PERIOD }
     }
 
-    /// Returns whether the log may come to its last room before the next look.
-    pub(crate) fn is_log_short(&self) -> bool {
-        let is_paused = self.append_paused.load(Ordering::Relaxed);
-        !is_paused && self.free_bytes() < self.log_kept_bytes() + 2 * NEAR_BYTES
-    }
-
-    /// Pauses the log if its room is used up. Cheap.
-    pub(crate) fn look_for_log(&self, engine: &RocksEngine) {
-        if self.read().is_some_and(|free_bytes| !self.has_room_for_log(free_bytes, engine.unflushed_bytes())) {
-            self.append_paused.store(true, Ordering::Relaxed);
-        }
-    }
-
-    fn has_room_for_log(&self, free_bytes: u64, unflushed_bytes: u64) -> bool {
-        free_bytes.saturating_sub(unflushed_bytes) >= self.log_kept_bytes()
+    /// Returns the bytes of other members' entries that fit until the next look.
+    pub(crate) fn allowed_append_bytes(&self) -> u64 {
+        self.log_room_bytes.load(Ordering::Relaxed) / LOG_PART_PER_LOOK
     }
 
     /// A member that accepts no entries cannot learn of a deletion, so this does not grow with the
@@ -229,7 +222,9 @@ impl Disk {
         let reserve_bytes = self.given_reserve_bytes.unwrap_or(default_bytes);
         self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
 
-        self.append_paused.store(!self.has_room_for_log(free_bytes, backlog.unflushed_bytes), Ordering::Relaxed);
+        let log_room_bytes = free_bytes.saturating_sub(backlog.unflushed_bytes).checked_sub(self.log_kept_bytes());
+        self.log_room_bytes.store(log_room_bytes.unwrap_or(0), Ordering::Relaxed);
+        self.append_paused.store(log_room_bytes.is_none(), Ordering::Relaxed);
 
         let usable_bytes = (free_bytes + borrowed_bytes).saturating_sub(backlog.unflushed_bytes);
         self.free_bytes.store(free_bytes, Ordering::Relaxed);

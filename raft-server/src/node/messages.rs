@@ -6,6 +6,7 @@ use raft::eraftpb::{Entry, MessageType};
 use tenure_storage::Fault;
 
 use super::state::Node;
+use crate::log::entry_bytes;
 use crate::transport::Message;
 
 impl<R: Send + 'static> Node<R> {
@@ -67,6 +68,7 @@ impl<R: Send + 'static> Node<R> {
                     self.shared.metrics.messages_dropped.fetch_add(1, Ordering::Relaxed);
                     return;
                 }
+                self.use_allowance(&message.entries);
                 return self.step_append(*message);
             }
             MessageType::MsgTimeoutNow if self.lacks_entries() || self.lags_in_applying() => return,
@@ -90,6 +92,12 @@ impl<R: Send + 'static> Node<R> {
             | MessageType::MsgRequestPreVoteResponse => {}
         }
         self.step(*message);
+    }
+
+    fn use_allowance(&self, entries: &[Entry]) {
+        let bytes = entries.iter().map(entry_bytes).sum::<usize>() as u64;
+        let allowed_bytes = &self.shared.allowed_append_bytes;
+        allowed_bytes.update(Ordering::Relaxed, Ordering::Relaxed, |allowed| allowed.saturating_sub(bytes));
     }
 
     pub(super) fn step(&mut self, message: Message) {

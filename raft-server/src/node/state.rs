@@ -199,5 +199,6 @@ impl<R: Send + 'static> Node<R> {
 
     pub(super) fn append_paused(&self) -> bool {
         self.config.append_paused.load(Ordering::Relaxed)
+            || self.shared.allowed_append_bytes.load(Ordering::Relaxed) == 0
     }
 }

@@ -1,5 +1,7 @@
 //! A member that comes back after many writes.
 
+use std::sync::atomic::Ordering;
+
 use super::snapshots::{Group, TICK_MS};
 use super::*;
 
@@ -43,4 +45,25 @@ async fn entries_that_a_member_lacks_are_sent_no_faster_than_they_leave() {
     let heartbeats = began.elapsed().as_millis() as u64 / (TICK_MS * HEARTBEAT_TICKS as u64);
     let dropped = failures() - before;
     assert!(dropped < FAILURES_OF_CONNECTIONS + heartbeats, "{dropped} messages were dropped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_takes_no_more_entries_than_it_is_allowed() {
+    let voters = [1, 2, 3];
+    let mut group = Group::with_heartbeat(&voters, HEARTBEAT_TICKS).await;
+    let leader = group.leader().await;
+    let short = group.members[&voters.into_iter().find(|id| *id != leader).unwrap()].handle.clone();
+    let dropped = || short.metrics().messages_dropped.load(Ordering::Relaxed);
+
+    short.allow_appends(250_000);
+    for _ in 0..40 {
+        group.write(Bytes::from(vec![b'.'; 100_000])).await;
+    }
+    let written = group.members[&group.leader().await].handle.status().applied_index;
+    let dropped_before = dropped();
+    until(|| dropped() > dropped_before || short.status().applied_index >= written).await;
+    assert!(short.status().applied_index < written - 20, "one message has ten entries at most");
+
+    short.allow_appends(u64::MAX);
+    until(|| short.status().applied_index >= written).await;
 }
