@@ -228,6 +228,13 @@ impl Cell {
         Arc::clone(&self.0.turns)
     }
 
+    /// Internal. Returns whether this member refuses writes that need space, because its disk is
+    /// full or those of most other members are.
+    #[doc(hidden)]
+    pub fn lacks_room(&self) -> bool {
+        self.0.lacks_room()
+    }
+
     /// Returns the state of the data directory's disk.
     pub fn disk(&self) -> &Disk {
         &self.0.disk

@@ -40,7 +40,7 @@ use crate::background::expired_leases::revoke_expired;
 use crate::background::kept_states::follow_kept_states;
 use crate::background::labelled_compaction::compact_labelled;
 use crate::background::leadership::follow_leadership;
-use crate::background::purge::purge_daily;
+use crate::background::purge::{finish_purges, purge_daily};
 use crate::background::short_replay::keep_replay_short;
 use crate::background::stalls::announce_stalls;
 use crate::background::supervision::end_on_failure;
@@ -264,6 +264,7 @@ impl Cell {
             member.start_task(name, restarting(name, move || compact_old(cell.clone(), kept)));
         }
         member.start_task("purge", purge_daily(weak()));
+        member.start_task("finish-purge", finish_purges(weak()));
         if !config.data_checks.period.is_zero() {
             member.start_task("verify", verify_regularly(weak(), config.data_checks.period));
         }
@@ -636,6 +637,7 @@ fn open_member(
     let report =
         move |thread, cause: FaultCause| of_raft.report(FaultCause::new(cause.kind, format!("{thread}: {cause}")));
     let (raft, server) = raft::start_reporting(memory.size_raft(raft_config), applier, peers.transport(), report)?;
+    raft.allow_appends(disk.allowed_append_bytes());
     peers.attach(&raft);
 
     let inner = Inner {
@@ -680,6 +682,7 @@ fn open_member(
         changes,
         tenants: RwLock::default(),
         defragmenter: Defragmenter::default(),
+        unfinished_purge: Mutex::default(),
         compacting: Arc::default(),
         leaving: Arc::default(),
         disk,

@@ -68,7 +68,8 @@ impl Status {
             Some(stall) => Some(stall.to_string()),
             None if leader.is_none() => Some("has no leader".to_string()),
             None if !cell.is_set_up() => Some("is starting".to_string()),
-            None => cell.disk().is_full().then(|| "has a full disk".to_string()),
+            None if cell.disk().is_full() => Some("has a full disk".to_string()),
+            None => cell.lacks_room().then(|| "refuses writes, because most other members have full disks".to_string()),
         };
         Status { leader, problem }
     }

@@ -5,7 +5,6 @@
 //! deletion destroys data.
 
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::member::disk::LOOK_PERIOD;
 use crate::member::inner::Inner;
 use crate::proto::peer_call::Call;
-use crate::proto::{DiskTold, PeerCall};
+use crate::proto::{DiskTold, PeerCall, StateAsked};
 
 /// Time from the end of the engine's work to the first advice, and between two lines of advice. A
 /// deleted tenant first waits some seconds for the backup.
@@ -63,8 +62,9 @@ pub(crate) async fn free_or_advise(cell: Weak<Inner>) {
             let is_purged = cell.purge_log().await;
             purge_at = Instant::now() + if is_purged { ADVICE_PERIOD } else { PAUSE_AFTER_FAILURE };
         } else if Instant::now() >= advice_at {
-            let waits_for_backup =
-                cell.retention.waiting_tenants.load(Ordering::Relaxed) > 0 || !cell.retention.reached.lock().is_empty();
+            let own = cell.state_answer(StateAsked::default());
+            let others = cell.ask_others().await;
+            let waits_for_backup = others.iter().flatten().chain([&own]).any(|member| member.waits_for_backup);
             tracing::warn!(missing_bytes = cell.disk.missing_bytes(), "{}", advice(&backlog, waits_for_backup));
             advice_at = Instant::now() + ADVICE_PERIOD;
         }

@@ -1,4 +1,5 @@
-//! The task that begins a [purge](crate::member::purge) every day.
+//! The tasks that begin a [purge](crate::member::purge) every day, and that finish purges which had
+//! to leave the raft log.
 //!
 //! What must hold: a purge begins within a day of the last one's beginning. That time is on disk,
 //! so restarts neither put the next purge off nor repeat the last one.
@@ -10,7 +11,6 @@ use tenure_storage::Pace;
 use tokio::time::{Instant, sleep};
 
 use super::member_turns::next_turn;
-use crate::member::defragment::Purged;
 use crate::member::inner::Inner;
 
 /// Time after which a purge is due, and its longest wait for a turn. Together they are within a
@@ -27,7 +27,10 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10 * 60);
 
 pub(crate) async fn purge_daily(cell: Weak<Inner>) {
     let started = Instant::now();
-    let is_due = |member: &Inner| is_due(member.data_dir.purged_at(), SystemTime::now(), started.elapsed());
+    let is_due = |member: &Inner| {
+        let last_began = member.unfinished_purge.lock().or(member.data_dir.purged_at());
+        is_due(last_began, SystemTime::now(), started.elapsed())
+    };
     while let Some(turn) = next_turn(&cell, LOOK_PERIOD, TURN_WAIT_MAX, is_due).await {
         let Some(member) = cell.upgrade() else { return };
         let purge = member.prepare_purge(Pace::Quiet).await;
@@ -36,23 +39,26 @@ pub(crate) async fn purge_daily(cell: Weak<Inner>) {
         // The purge says itself why it has failed.
         let purged = tenure_tasks::spawn_blocking("purge", purge).await;
         drop(turn);
-        match purged {
-            Ok(Ok(Purged::Whole)) => {}
-            Ok(Ok(Purged::ExceptLog { began })) => finish_log(&cell, began).await,
-            Ok(Ok(Purged::Failed(_)) | Err(_)) | Err(_) => sleep(PAUSE_AFTER_FAILURE).await,
+        if !matches!(purged, Ok(Ok(Ok(())))) {
+            sleep(PAUSE_AFTER_FAILURE).await;
         }
     }
 }
 
-/// Repeats the purge of the log alone, until it succeeds or the next whole purge is due.
-async fn finish_log(cell: &Weak<Inner>, began: SystemTime) {
-    while began.elapsed().is_ok_and(|age| age < PERIOD) {
+/// Repeats the purge of the log alone, while a purge lacks only that.
+pub(crate) async fn finish_purges(cell: Weak<Inner>) {
+    loop {
         sleep(LOG_PAUSE).await;
         let Some(member) = cell.upgrade() else { return };
+        let Some(began) = *member.unfinished_purge.lock() else { continue };
+
         if member.purge_log().await {
+            let finish = move |member: &Inner| {
+                member.finish_purge(began);
+                Ok(())
+            };
             // Fails only if the member stops.
-            let _ = member.on_own_disk(move |member| Ok(member.finish_purge(began))).await;
-            return;
+            let _ = member.on_own_disk(finish).await;
         }
     }
 }

@@ -6,36 +6,32 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
 
 use tokio::sync::Mutex;
 
 use crate::error::CellError;
 
-/// How far a purge has come.
-#[derive(Clone, Debug)]
-pub(crate) enum Purged {
-    Whole,
-    /// The engine's files are purged as of this time, and the log is not.
-    ExceptLog {
-        began: SystemTime,
-    },
-    /// Deleted values have stayed in the engine's files, for this reason.
-    Failed(String),
-}
+/// The result of a purge. An error says why deleted values have stayed in the engine's files.
+pub(crate) type Purged = Result<(), String>;
 
 /// Starts at most one run at a time. A run's result `T` says whether it has rewritten everything.
 pub(crate) struct Defragmenter<T>(Arc<Runs<T>>);
 
 struct Runs<T> {
-    /// Result of the last run. Locked during a run.
-    ended: Arc<Mutex<Result<T, CellError>>>,
+    /// Locked during a run.
+    ended: Arc<Mutex<Ended<T>>>,
     begun: AtomicU64,
+}
+
+/// The last run that was not given up while it prepared.
+struct Ended<T> {
+    number: u64,
+    result: Result<T, CellError>,
 }
 
 impl<T> Default for Defragmenter<T> {
     fn default() -> Self {
-        let ended = Arc::new(Mutex::new(Err(CellError::Stopped)));
+        let ended = Arc::new(Mutex::new(Ended { number: 0, result: Err(CellError::Stopped) }));
         Defragmenter(Arc::new(Runs { ended, begun: AtomicU64::new(0) }))
     }
 }
@@ -54,18 +50,17 @@ impl<T: Clone + Send + 'static> Defragmenter<T> {
     {
         let arrived = self.0.begun.load(Ordering::Acquire);
         let mut ended = Arc::clone(&self.0.ended).lock_owned().await;
-        if self.0.begun.load(Ordering::Acquire) > arrived {
-            return ended.clone();
+        if ended.number > arrived {
+            return ended.result.clone();
         }
 
+        // The preparation is a part of the run, and serves no request that comes later.
+        let number = self.0.begun.fetch_add(1, Ordering::AcqRel) + 1;
         let rewrite = prepare.await;
-        // No await comes between here and the start of the thread, so a run that was counted always
-        // ends.
-        self.0.begun.fetch_add(1, Ordering::AcqRel);
         let run = tenure_tasks::spawn_blocking("defragment", move || {
-            *ended = Err(CellError::Stopped);
-            *ended = rewrite();
-            ended.clone()
+            *ended = Ended { number, result: Err(CellError::Stopped) };
+            ended.result = rewrite();
+            ended.result.clone()
         });
         run.await.unwrap_or(Err(CellError::Stopped))
     }
@@ -102,6 +97,21 @@ mod tests {
         assert!(poll!(&mut shares).is_pending(), "it goes on without the client that began it");
         end_second.send(false).unwrap();
         assert!(matches!(shares.await, Ok(false)), "some files were not rewritten");
+    }
+
+    #[tokio::test]
+    async fn who_asks_while_a_run_prepares_gets_another() {
+        let files = Defragmenter::default();
+        let (go_on, prepared) = tokio::sync::oneshot::channel();
+        let mut first = Box::pin(files.run(async {
+            prepared.await.unwrap();
+            || Ok("first")
+        }));
+        assert!(poll!(&mut first).is_pending());
+        let mut late = Box::pin(files.run(async { || Ok("second") }));
+        assert!(poll!(&mut late).is_pending());
+        go_on.send(()).unwrap();
+        assert_eq!([first.await.unwrap(), late.await.unwrap()], ["first", "second"]);
     }
 
     #[tokio::test]

@@ -122,6 +122,8 @@ pub(crate) struct Inner {
     /// at the first use.
     pub(crate) tenants: RwLock<HashMap<String, Arc<TenantParts>>>,
     pub(crate) defragmenter: Defragmenter<Purged>,
+    /// The beginning of the last purge, while only its part in the raft log is left to do.
+    pub(crate) unfinished_purge: Mutex<Option<std::time::SystemTime>>,
     /// Read-locked by each job that rewrites the state's files. A cell that stops waits for the
     /// write lock.
     pub(crate) compacting: Arc<tokio::sync::RwLock<()>>,

@@ -3,8 +3,8 @@
 //! every day, and at a `Defragment`.
 //!
 //! What must hold: a purge costs no other member a raft snapshot. So the log stays while a member
-//! lacks some of it. A purge that fails leaves the data as it was, and only damage stops the
-//! member.
+//! lacks some of it, and a background task purges the log later. A purge that fails leaves the data
+//! as it was, and only damage stops the member.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -38,10 +38,14 @@ impl Inner {
             let ended = match (member.upgrade(), purged) {
                 (None, _) => Err(CellError::Stopped),
                 (Some(member), Err(error)) => member.fail_purge(error),
-                (Some(member), Ok(())) if is_log_purged => Ok(member.finish_purge(began)),
-                (Some(_), Ok(())) => {
-                    tracing::info!("the raft log is not purged, because a member may still need it");
-                    Ok(Purged::ExceptLog { began })
+                (Some(member), Ok(())) => {
+                    if is_log_purged {
+                        member.finish_purge(began);
+                    } else {
+                        tracing::info!("the raft log is not purged yet, because a member may still need it");
+                        *member.unfinished_purge.lock() = Some(began);
+                    }
+                    Ok(Ok(()))
                 }
             };
             drop(store);
@@ -51,13 +55,14 @@ impl Inner {
     }
 
     /// Records a purge of both the log and the engine's files. Blocks.
-    pub(crate) fn finish_purge(&self, began: SystemTime) -> Purged {
+    pub(crate) fn finish_purge(&self, began: SystemTime) {
+        self.unfinished_purge.lock().take_if(|unfinished| *unfinished <= began);
+
         let took_ms = began.elapsed().unwrap_or_default().as_millis();
         tracing::info!(took_ms, "purged deleted values from this member's disk");
         if let Err(error) = self.data_dir.mark_purged(began) {
             tracing::warn!(%error, "record the time of a purge");
         }
-        Purged::Whole
     }
 
     fn fail_purge(&self, error: PurgeError) -> Result<Purged, CellError> {
@@ -68,7 +73,7 @@ impl Inner {
                 tracing::warn!(%error, "purge deleted values from this member's disk");
             }
         }
-        Ok(Purged::Failed(error.to_string()))
+        Ok(Err(error.to_string()))
     }
 
     /// Returns whether the log has lost all entries from before this call.

@@ -4,7 +4,7 @@
 //! has the changes, and wakes the writer for that. Without a backup nothing waits.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +39,11 @@ impl Retention {
     /// Returns true if this member would write a backup as the leader, or may be about to say so.
     pub(crate) fn is_on(&self) -> bool {
         self.keeper.get().is_some() || self.set_up_at.get().is_none_or(|at| at.elapsed() < KEEPER_WITHIN)
+    }
+
+    /// Returns whether data waits for the backup. Only a leader knows that of compacted data.
+    pub(crate) fn is_waiting(&self, is_leader: bool) -> bool {
+        self.waiting_tenants.load(Ordering::Relaxed) > 0 || (is_leader && !self.reached.lock().is_empty())
     }
 
     /// Returns the revision up to which the changes of a tenant may be reclaimed.

@@ -206,6 +206,7 @@ impl Inner {
             stall: stall_text.unwrap_or_default(),
             is_verifying: self.turns_taken.load(Ordering::SeqCst) > 0,
             is_unconfirmed: stall == Some(Stall::Confirm),
+            waits_for_backup: self.retention.is_waiting(status.is_leader),
             ..PeerAnswer::default()
         }
     }

@@ -20,7 +20,6 @@ use crate::error::CellError;
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::limits::in_force;
 use crate::fairness::usage::TenantUse;
-use crate::member::defragment::Purged;
 use crate::member::failure::log_undecodable;
 use crate::member::inner::{Inner, TenantParts};
 
@@ -337,10 +336,7 @@ impl Tenant {
     /// Internal. Does the same, but returns why some files were not rewritten.
     #[doc(hidden)]
     pub async fn purge(&self) -> Result<Result<(), String>, CellError> {
-        match self.0.cell.defragment().await? {
-            Purged::Whole | Purged::ExceptLog { .. } => Ok(Ok(())),
-            Purged::Failed(cause) => Ok(Err(cause)),
-        }
+        self.0.cell.defragment().await
     }
 
     /// Records that this member cannot read its own state, and returns the fault as an error.

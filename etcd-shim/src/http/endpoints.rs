@@ -284,7 +284,7 @@ async fn health(cell: &Cell, tenant: Option<&Tenant>, rpc_metrics: &RpcMetrics, 
         .find(|(name, kind)| has_alarm(tenant, *kind) && !excluded(name));
     let reason = if let Some((name, _)) = alarm {
         Some(format!("ALARM {name}"))
-    } else if cell.disk().is_full() && !query.serializable && !excluded("NOSPACE") {
+    } else if cell.lacks_room() && !query.serializable && !excluded("NOSPACE") {
         Some("DISK FULL".to_string())
     } else if !query.serializable && cell.leader_id() == 0 {
         Some("RAFT NO LEADER".to_string())

@@ -114,8 +114,10 @@ impl MaintenanceService {
             errors.push("etcdserver: no leader".to_string());
         }
         errors.extend(self.context.cell.cell_health().await.problems());
-        if tenant.is_disk_full() {
+        if self.context.cell.disk().is_full() {
             errors.push("etcdserver: the disk of this member is full".to_string());
+        } else if tenant.is_disk_full() {
+            errors.push("etcdserver: the disks of most other members are full".to_string());
         }
         errors.extend(state.alarms.iter().map(alarm_text));
         let index = state.revision.unsigned_abs();

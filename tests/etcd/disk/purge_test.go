@@ -16,6 +16,20 @@ import (
 // the purge must not count as done meanwhile.
 func TestPurgeWaitsForAnAbsentMember(t *testing.T) {
 	skipWithoutMounts(t)
+	t.Run("daily", func(t *testing.T) {
+		purgeBesideAnAbsentMember(t, day, func(*clientv3.Client) {})
+	})
+	t.Run("defragment", func(t *testing.T) {
+		purgeBesideAnAbsentMember(t, time.Hour, func(client *clientv3.Client) {
+			_, err := client.Defragment(harness.Context(t), client.Endpoints()[0])
+			harness.Must(t, err)
+		})
+	})
+}
+
+// purgeBesideAnAbsentMember puts a member's clock ahead, calls `ask`, and expects a purge.
+func purgeBesideAnAbsentMember(t *testing.T, shift time.Duration, ask func(*clientv3.Client)) {
+	t.Parallel()
 	_, members := startCell(t, 3, nil)
 	purging, absent := members[0], members[2]
 	client := dial(t, purging.Endpoint())
@@ -34,9 +48,10 @@ func TestPurgeWaitsForAnAbsentMember(t *testing.T) {
 	_, err = client.Compact(harness.Context(t), now.Header.Revision, clientv3.WithCompactPhysical())
 	harness.Must(t, err)
 
-	due := time.Now().Add(day).Unix()
+	due := time.Now().Add(shift).Unix()
 	isRecorded := func() bool { return purging.gauge(purgedAt) >= due }
-	purging.Faults.ShiftClock(day)
+	purging.Faults.ShiftClock(shift)
+	ask(client)
 	harness.Await(t, "a purge that keeps the log", func() bool { return purging.Says("the raft log is not purged") })
 	harness.Equal(t, "the log has the value", isOnDisk(), true)
 	harness.Equal(t, "the purge is recorded", isRecorded(), false)
