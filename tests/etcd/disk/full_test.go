@@ -2,6 +2,7 @@ package disk
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"testing"
@@ -45,6 +46,7 @@ func runSeed(t *testing.T, seed, members int) {
 		// One recovery has no kills, which shows that a recovery needs no restart.
 		s.recoverBy("a tenant's deletion", s.deleteTenant, seed%2 == 0)
 		s.recoverBy("a compaction", s.deleteKeys, seed%2 == 1)
+		s.recoverInLittleRoom()
 		s.purgeAndSearch()
 		for _, m := range s.members {
 			for _, n := range s.load.tenants {
@@ -117,6 +119,25 @@ func (s *scenario) recoverBy(cause string, free func() int64, kills bool) {
 			s.t.Errorf("a recovery may write %d times the data", recoveryCostMax)
 		}
 	}
+}
+
+// recoverInLittleRoom has another program take most of the reserve. A deletion must still free its
+// room, in steps that fit what is left.
+func (s *scenario) recoverInLittleRoom() {
+	const leftBytes = 90 * mib
+	for _, m := range s.members {
+		m.leaveFree(leftBytes)
+	}
+
+	freedBytes := s.deleteTenant()
+	for _, m := range s.members {
+		s.await("the room of a deleted tenant", func() bool {
+			return m.volume.freeBytes() >= leftBytes+freedBytes/2 && m.gauge("tenure_engine_dead_bytes") == 0
+		})
+		m.mustBeSound()
+		harness.Must(s.t, os.Remove(m.volume.otherFile()))
+	}
+	s.report("freed a tenant in little room")
 }
 
 func (s *scenario) deleteTenant() int64 {

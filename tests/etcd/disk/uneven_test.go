@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -17,7 +17,7 @@ import (
 // leaveFree has another program's file take all but so many bytes of the member's volume.
 func (m *member) leaveFree(bytes int64) {
 	m.t.Helper()
-	file, err := os.OpenFile(filepath.Join(m.volume.dir, "other"), os.O_CREATE|os.O_WRONLY, 0o600)
+	file, err := os.OpenFile(m.volume.otherFile(), os.O_CREATE|os.O_WRONLY, 0o600)
 	harness.Must(m.t, err)
 	defer file.Close()
 	info, err := file.Stat()
@@ -45,6 +45,8 @@ func TestTheOnlyMemberWithRoomRefusesWrites(t *testing.T) {
 	}
 	harness.Await(t, "the word of the full members", func() bool { return roomy.Says("most other members are full") })
 	harness.Equal(t, "a write is refused", errors.Is(putMegabyte(t, client, 1), rpctypes.ErrNoSpace), true)
+	_, health := harness.Page(roomy.Endpoint() + "/health")
+	harness.Equal(t, "its health says so", strings.Contains(health, "DISK FULL"), true)
 
 	members[1].leaveFree(600 * mib)
 	harness.Await(t, "a write once a majority has room", func() bool { return putMegabyte(t, client, 1) == nil })

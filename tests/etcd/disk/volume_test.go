@@ -2,6 +2,7 @@ package disk
 
 import (
 	"fmt"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -43,6 +44,9 @@ func newVolume(t *testing.T) *volume {
 	})
 	return v
 }
+
+// otherFile is where another program takes room.
+func (v *volume) otherFile() string { return filepath.Join(v.dir, "other") }
 
 // freeBytes returns 0 if the system does not tell, which fails the test.
 func (v *volume) freeBytes() int64 {
