@@ -3,6 +3,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,8 @@ type Load struct {
 	t       testing.TB
 	cluster *harness.Cluster
 	tenant  string
+	// endpoints has the URL of each member.
+	endpoints []string
 	// perMember has a client for each member, which knows no other.
 	perMember []*clientv3.Client
 	// shared has the clients that know all members.
@@ -72,6 +75,8 @@ type Options struct {
 	LosesLeases bool
 	// Moves means that members of another cell may serve the tenant.
 	Moves bool
+	// Name is the tenant's, if its certificate names another one than that of the endpoints.
+	Name string
 	// Starves means that the cell may be unable to renew a lease for longer than the lease lives.
 	// The history still judges whether a lease has ended too early.
 	Starves bool
@@ -97,7 +102,8 @@ func Start(t testing.TB, c *harness.Cluster, tenant string, seed uint64, options
 		History:   history.New(),
 		t:         t,
 		cluster:   c,
-		tenant:    tenant,
+		tenant:    cmp.Or(options.Name, tenant),
+		endpoints: c.Endpoints(tenant),
 		perMember: Each(t, c.Endpoints(tenant), options.Dial...),
 		Options:   options,
 	}
@@ -130,7 +136,7 @@ func Start(t testing.TB, c *harness.Cluster, tenant string, seed uint64, options
 
 // dialAll returns a new client that knows all members.
 func (l *Load) dialAll() *clientv3.Client {
-	client := Dial(l.t, l.cluster.Endpoints(l.tenant), l.Dial...)
+	client := Dial(l.t, l.endpoints, l.Dial...)
 	l.shared = append(l.shared, client)
 	return client
 }

@@ -1,0 +1,180 @@
+package storm
+
+// This file lets the disks of a cell run full. A member's volume is its data directory with a size:
+// the member is told as much free space as its files leave of that size.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"tenure.dev/tests/etcd/load"
+	"tenure.dev/tests/harness"
+)
+
+// fillDisks has a tenant fill small volumes, and deletes it as docs/operations/disk-full.md says.
+// Another tenant must then get a part of that room, without any further command.
+func (s *storm) fillDisks(c *cell) *job {
+	var made []*tenant
+	create := func(ctx context.Context, kind string) (*tenant, error) {
+		n := s.newTenant(s.newName(kind), young, c)
+		made = append(made, n)
+		for _, step := range n.creation(s.ctl) {
+			if err := s.repeating(step)(ctx); err != nil {
+				return nil, err
+			}
+		}
+		return n, nil
+	}
+	deleteAll := func(ctx context.Context) error {
+		for ; len(made) > 0; made = made[1:] {
+			if err := made[0].deletion()(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+
+	fill := func(ctx context.Context) error {
+		hog, hogErr := create(ctx, "hog")
+		heir, heirErr := create(ctx, "heir")
+		if err := errors.Join(hogErr, heirErr); err != nil {
+			return err
+		}
+		return s.onSmallVolumes(ctx, c, func() error { return s.inherit(ctx, hog, heir) })
+	}
+	// Each attempt has new tenants, because the volumes do not stay small between two attempts.
+	attempt := func(ctx context.Context) error { return inTurn(ctx, deleteAll, fill) }
+	return &job{kind: "fill the disks", target: c.name, steps: []step{attempt, deleteAll}, canWait: true}
+}
+
+func inTurn(ctx context.Context, steps ...step) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *storm) inherit(ctx context.Context, hog, heir *tenant) error {
+	// A member near its reserve refuses writes for moments, and one that frees room does so for longer.
+	const fullFor = 3 * time.Second
+	random := s.random(hog.name)
+	hogged, err := hog.grow(ctx, random, 1<<40, fullFor)
+	if ctx.Err() != nil || !errors.Is(err, rpctypes.ErrNoSpace) {
+		return fmt.Errorf("fill the disks: %w", err)
+	}
+	s.diary.note("full", "%s has written %d MiB", hog.name, hogged/mib)
+	if hogged < s.roomBytes()/2 {
+		return fmt.Errorf("the disks were full after %d of %d MiB", hogged/mib, s.roomBytes()/mib)
+	}
+
+	if err := s.repeating(hog.deletion())(ctx); err != nil {
+		return err
+	}
+	// The other tenants and the raft log take some of the room too.
+	inherited, err := heir.grow(ctx, random, hogged/4, harness.Hang/2)
+	if err != nil {
+		return fmt.Errorf("a deletion of %d MiB has made room for %d MiB: %w", hogged/mib, inherited/mib, err)
+	}
+	return nil
+}
+
+// grow adds large values until it has written these bytes, or until it was refused for so long.
+func (n *tenant) grow(ctx context.Context, random *rand.Rand, wanted int64, refusedFor time.Duration) (written int64, err error) {
+	for number := 0; written < wanted; {
+		w := n.newWrite()
+		for ; !w.isFull(); number++ {
+			w.put(random, secrets, number)
+		}
+
+		n.pending = w
+		if err := n.awaitRoom(ctx, refusedFor); err != nil {
+			return written, err
+		}
+		written += int64(w.bytes)
+	}
+	return written, nil
+}
+
+// awaitRoom is awaitSettled, but gives up once the write has met only full disks for some time.
+func (n *tenant) awaitRoom(ctx context.Context, refusedFor time.Duration) (err error) {
+	lastHope := time.Now()
+	for range harness.Attempts(n.s.patience()) {
+		err = within(20*time.Second, n.settle)(ctx)
+		if !errors.Is(err, rpctypes.ErrNoSpace) {
+			lastHope = time.Now()
+		}
+		if err == nil || ctx.Err() != nil || time.Since(lastHope) > refusedFor {
+			break
+		}
+	}
+	return err
+}
+
+// roomBytes is what a small volume has beyond its files and its reserve.
+func (s *storm) roomBytes() int64 { return max(32*mib, s.site.StoredBytes/30) }
+
+// onSmallVolumes calls a function while the members of a cell have little room.
+func (s *storm) onSmallVolumes(ctx context.Context, c *cell, call func() error) error {
+	ctx, end := context.WithCancel(ctx)
+	var measuring sync.WaitGroup
+	defer measuring.Wait()
+	defer end()
+
+	for _, m := range c.members {
+		var reserveBytes int64
+		err := s.repeating(func(context.Context) error {
+			metrics, err := m.metrics()
+			reserveBytes = int64(harness.Sum(metrics, "tenure_disk_reserve_bytes"))
+			return err
+		})(ctx)
+		if err != nil {
+			return err
+		}
+
+		m.space.Lock()
+		measuring.Go(func() {
+			defer m.space.Unlock()
+			m.keepVolume(ctx, usedBytes(m.DataDir)+reserveBytes+s.roomBytes())
+		})
+	}
+	return call()
+}
+
+// keepVolume tells the member its free space, until the context ends. The member must leave some.
+func (m *member) keepVolume(ctx context.Context, volumeBytes int64) {
+	defer m.Faults.AllBytes()
+	for goesOn := true; goesOn; goesOn = load.Rest(ctx, 50*time.Millisecond) {
+		freeBytes := volumeBytes - usedBytes(m.DataDir)
+		if freeBytes <= 0 {
+			m.s.violate("bounds", fmt.Errorf("%s has taken the last byte of its volume of %d MiB", m.Name, volumeBytes/mib))
+			return
+		}
+		m.Faults.FreeBytes(freeBytes)
+	}
+}
+
+// usedBytes returns the space of all files below a directory. A file with two names counts once.
+func usedBytes(dir string) (sum int64) {
+	counted := map[uint64]bool{}
+	// A file may be removed meanwhile.
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+		var found syscall.Stat_t
+		if syscall.Lstat(path, &found) == nil && !counted[found.Ino] {
+			counted[found.Ino] = true
+			sum += found.Blocks * 512
+		}
+		return nil
+	})
+	return sum
+}
