@@ -2,7 +2,7 @@
 
 use std::ffi::CString;
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -12,6 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::Mode;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::net::{SocketAddrUnix, sockopt};
 
 pub use crate::portable::{Space, at_exit};
@@ -58,6 +59,19 @@ pub fn begin_writeback(file: &File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
+/// Does the same after the disk has written the piece before. So one piece at most is under way.
+pub fn continue_writeback(file: &File) {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+    // SAFETY: the descriptor is open while `file` is borrowed, and the call takes no pointer.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
+}
+
+/// Returns false only if a read of this byte would wait for the disk.
+pub fn is_cached(file: &File, offset: u64) -> bool {
+    let read = preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
+    read != Err(Errno::AGAIN)
+}
+
 /// Binds a socket to a new file with this mode. The file gets the mode of the socket that creates
 /// it. A umask is no way to do this, because it applies to every thread.
 pub fn bind_with_mode(socket: impl AsFd, path: &Path, mode: Mode) -> io::Result<()> {
@@ -68,6 +82,16 @@ pub fn bind_with_mode(socket: impl AsFd, path: &Path, mode: Mode) -> io::Result<
 /// Ends a TCP connection whose sent bytes stay unacknowledged for this long.
 pub fn limit_unacknowledged(socket: impl AsFd, longest: Duration) -> io::Result<()> {
     Ok(sockopt::set_tcp_user_timeout(socket, u32::try_from(longest.as_millis()).unwrap_or(u32::MAX))?)
+}
+
+/// Lets a TCP socket take no more writes while so many of its bytes are not sent yet.
+pub fn limit_unsent(socket: impl AsFd, bytes: u32) -> io::Result<()> {
+    let (descriptor, length) = (socket.as_fd().as_raw_fd(), u32::BITS / 8);
+    // SAFETY: the descriptor is open while `socket` lives, and the call only reads `bytes`.
+    let result = unsafe {
+        libc::setsockopt(descriptor, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, (&raw const bytes).cast(), length)
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Returns the address of a socket that has a name and no file.

@@ -49,6 +49,19 @@ pub fn limit_unacknowledged(_socket: impl AsFd, _longest: Duration) -> io::Resul
     Ok(())
 }
 
+/// The socket's buffer is the limit.
+pub fn limit_unsent(_socket: impl AsFd, _bytes: u32) -> io::Result<()> {
+    Ok(())
+}
+
+/// The system writes the file when it likes.
+pub fn continue_writeback(_file: &File) {}
+
+/// The system does not tell.
+pub fn is_cached(_file: &File, _offset: u64) -> bool {
+    true
+}
+
 pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux has abstract sockets"))
 }
