@@ -32,6 +32,7 @@ mod throttle;
 mod upkeep;
 mod verify;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -211,6 +212,16 @@ impl RocksEngine {
     /// Same as [`RocksEngine::verify_closed`].
     pub fn verify_in_background(dir: &Path) -> Result<(), Fault> {
         verify(dir, SLOWLY)
+    }
+
+    /// Internal. Returns the CRC-32C that a copy records for its files, by their names. Checks all
+    /// the rest of that copy.
+    ///
+    /// # Errors
+    /// Same as [`RocksEngine::verify_closed`].
+    #[doc(hidden)]
+    pub fn verify_unsummed(dir: &Path) -> Result<BTreeMap<String, u32>, Fault> {
+        verify::verify_unsummed(dir)
     }
 
     /// Sets how much of the disk must stay free for the engine's own work. The nearer the disk

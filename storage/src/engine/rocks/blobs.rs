@@ -50,7 +50,11 @@ impl BlobFile {
     }
 
     pub(super) fn path_in(&self, dir: &Path) -> PathBuf {
-        dir.join(format!("{:06}.blob", self.number))
+        dir.join(self.name())
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{:06}.blob", self.number)
     }
 
     fn parse(line: &str) -> Option<BlobFile> {

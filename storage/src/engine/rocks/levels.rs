@@ -27,6 +27,8 @@ pub(super) struct Table {
     pub(super) newest_sequence: u64,
     /// `None`: the table has no pointers.
     pub(super) oldest_blob_file: Option<u64>,
+    /// The CRC-32C of the whole file. `None`: a release before 0.5.0 has written it.
+    pub(super) checksum: Option<u32>,
     /// A compaction is rewriting the table.
     pub(super) is_busy: bool,
 }
@@ -184,6 +186,7 @@ mod tests {
             oldest_sequence: 0,
             newest_sequence: 0,
             oldest_blob_file: None,
+            checksum: None,
             is_busy: false,
         };
         Levels::new((0..).zip(tables).map(table).collect())

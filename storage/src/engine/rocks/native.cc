@@ -44,6 +44,7 @@ struct tenure_table {
   uint64_t oldest_blob_file;
   tenure_bytes first_key;
   tenure_bytes last_key;
+  tenure_bytes checksum;
   uint8_t level;
   bool is_busy;
 };
@@ -199,7 +200,8 @@ bool tenure_headers_fit() {
 
 void tenure_options_use_own_files(rocksdb_options_t* options) {
   // Never destroyed, because a database may still be open at the exit.
-  static Env* env = NewCompositeEnv(std::make_shared<DatabaseFiles>(FileSystem::Default())).release();
+  static Env* env =
+      NewCompositeEnv(std::make_shared<DatabaseFiles>(FileSystem::Default())).release();
   options->rep.env = env;
 }
 
@@ -238,6 +240,7 @@ void tenure_tables(rocksdb_t* db, rocksdb_column_family_handle_t* family, void* 
                          file.oldest_blob_file_number,
                          BytesOf(file.smallestkey),
                          BytesOf(file.largestkey),
+                         BytesOf(file.file_checksum),
                          static_cast<uint8_t>(level.level),
                          file.being_compacted};
       visit(context, &table);

@@ -25,6 +25,7 @@ struct RawTable {
     oldest_blob_file: u64,
     first_key: RawBytes,
     last_key: RawBytes,
+    checksum: RawBytes,
     level: u8,
     is_busy: bool,
 }
@@ -138,6 +139,8 @@ pub(super) fn tables(db: &DB, family: &ColumnFamily) -> Vec<Table> {
         // SAFETY: `tables` is the vector below, and the keys live during this call.
         let (tables, first_key, last_key) =
             unsafe { (&mut *tables.cast::<Vec<Table>>(), table.first_key.get(), table.last_key.get()) };
+        // SAFETY: The checksum lives during this call too.
+        let checksum = unsafe { table.checksum.get() };
         tables.push(Table {
             number: table.number,
             level: table.level,
@@ -147,6 +150,7 @@ pub(super) fn tables(db: &DB, family: &ColumnFamily) -> Vec<Table> {
             oldest_sequence: table.oldest_sequence,
             newest_sequence: table.newest_sequence,
             oldest_blob_file: Some(table.oldest_blob_file).filter(|number| *number > 0),
+            checksum: checksum.try_into().ok().map(u32::from_be_bytes),
             is_busy: table.is_busy,
         });
     }

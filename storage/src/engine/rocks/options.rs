@@ -27,7 +27,7 @@ const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
 #[doc(hidden)]
 pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
 
-/// The sizes of such an engine: its write buffers, its upper level, and each further level's factor.
+/// Such an engine's write buffers, its upper level, and the factor of each further level.
 const SMALL_WRITE_BUFFER_BYTES: usize = 4 << 20;
 const SMALL_LEVEL_BYTES: u64 = 128 << 10;
 const SMALL_LEVEL_FACTOR: f64 = 3.0;

@@ -464,3 +464,22 @@ fn a_flipped_bit_is_found_in_any_block_of_a_copy() {
         file.write_all_at(&bytes[at..=at], at as u64).unwrap();
     }
 }
+
+#[test]
+fn a_copy_records_the_checksum_of_each_table_and_blob_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(&dir.path().join("state"), &RocksOptions::default()).unwrap();
+    engine.use_blob_files(true).unwrap();
+    let mut batch = Batch::default();
+    batch.put(Family::Meta, b"small".to_vec(), Bytes::from_static(b"v"));
+    batch.put(Family::Kv, b"large".to_vec(), Bytes::from(vec![7; 10_000]));
+    engine.write(&batch).unwrap();
+    let copy = dir.path().join("copy");
+    engine.checkpoint(&copy, Family::Meta, b"k").unwrap();
+
+    let checksums = RocksEngine::verify_unsummed(&copy).unwrap();
+    assert_eq!(checksums.len(), 3, "{checksums:?}");
+    for (name, checksum) in checksums {
+        assert_eq!(crc32c::crc32c(&std::fs::read(copy.join(&name)).unwrap()), checksum, "{name}");
+    }
+}

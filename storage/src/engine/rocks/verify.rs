@@ -7,6 +7,7 @@
 //! That check leaves out blob files, so this file compares each with the checksum in the manifest.
 //! RocksDB's own function for that would read from the system's cache, and all tables once more.
 
+use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -15,9 +16,10 @@ use std::ptr::null_mut;
 use std::time::{Duration, Instant};
 
 use librocksdb_sys as ffi;
-use rocksdb::{AsRawPtr as _, Cache, DB, Options};
+use rocksdb::{AsRawPtr as _, Cache, ColumnFamily, DB, Options};
 
 use super::blobs::{self, BlobFile};
+use super::native;
 use super::options::{RocksOptions, database_options, families_of_copy};
 use crate::engine::batch::Family;
 use crate::error::Fault;
@@ -49,6 +51,35 @@ pub(super) fn open_copy(dir: &Path, database: &Options) -> Result<DB, Fault> {
 
 /// Checks all blocks of the database in `dir`.
 pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
+    let copy = open_uncached(dir, bytes_per_second)?;
+    verify_blocks(&copy)?;
+
+    for file in find_blob_files(&copy, dir)? {
+        verify_blob_file(&file, dir, bytes_per_second)?;
+    }
+    Ok(())
+}
+
+/// Returns the CRC-32C that the database in `dir` records for its files, by their names. Checks
+/// everything else. That includes all tables, if one of them has no such record.
+pub(super) fn verify_unsummed(dir: &Path) -> Result<BTreeMap<String, u32>, Fault> {
+    let copy = open_uncached(dir, QUICKLY)?;
+    let tables = Family::ALL.into_iter().flat_map(|family| native::tables(&copy, handle_of(&copy, family)));
+    let of_tables = tables.map(|table| Some((format!("{:06}.sst", table.number), table.checksum?))).collect();
+
+    let mut checksums: BTreeMap<String, u32> = match of_tables {
+        Some(of_tables) => of_tables,
+        None => verify_blocks(&copy).map(|()| BTreeMap::new())?,
+    };
+    checksums.extend(find_blob_files(&copy, dir)?.iter().map(|file| (file.name(), file.checksum)));
+    Ok(checksums)
+}
+
+fn handle_of(db: &DB, family: Family) -> &ColumnFamily {
+    db.cf_handle(family.name()).expect("every family was opened")
+}
+
+fn open_uncached(dir: &Path, bytes_per_second: i64) -> Result<DB, Fault> {
     // The rocksdb crate would create a missing directory.
     std::fs::metadata(dir)?;
 
@@ -58,26 +89,19 @@ pub(super) fn verify(dir: &Path, bytes_per_second: i64) -> Result<(), Fault> {
     // The system's cache would hide what the disk has lost.
     let mut direct = options.clone();
     direct.set_use_direct_reads(true);
-    let copy = match open_copy(dir, &direct) {
+    match open_copy(dir, &direct) {
         // Some file systems have no direct reads. Any other error comes again.
         Err(fault) if !matches!(fault.kind(), FaultKind::FailedRead | FaultKind::Unreadable) => {
-            open_copy(dir, &options)?
+            open_copy(dir, &options)
         }
-        copy => copy?,
-    };
-    verify_blocks(&copy)?;
-
-    for file in find_blob_files(&copy, dir)? {
-        verify_blob_file(&file, dir, bytes_per_second)?;
+        copy => copy,
     }
-    Ok(())
 }
 
 /// Returns the blob files of the database in `dir`, and checks that none is missing or cut short.
 /// RocksDB makes that check only for its tables.
 pub(super) fn find_blob_files(db: &DB, dir: &Path) -> Result<Vec<BlobFile>, Fault> {
-    let family = db.cf_handle(Family::Kv.name()).expect("every family was opened");
-    let files = blobs::list(db, family)?;
+    let files = blobs::list(db, handle_of(db, Family::Kv))?;
     for file in &files {
         let path = file.path_in(dir);
         match std::fs::metadata(&path) {
