@@ -119,7 +119,8 @@ settings! {
         /// decides.
         #[flag(Cluster, "snapshot-count", number())]
         pub snapshot_count: u64 = 0,
-        /// Log entries kept for lagging members, at most 64 MiB of them.
+        /// Log entries that always stay for lagging members, at most 64 MiB of them. A value below
+        /// the default also keeps no further entries for an absent member.
         #[flag(Cluster, "snapshot-catchup-entries", number())]
         pub snapshot_catchup_entries: u64 = raft::Config::LOG_CATCHUP_ENTRIES_DEFAULT,
         #[flags(visit)]

@@ -16,7 +16,7 @@ use crate::position::Position;
 use crate::proposals::pending::PendingProposal;
 use crate::proposals::waiting::{Proposal, Waiter};
 use crate::shared::Shared;
-use crate::snapshot::{self, OutgoingSnapshot, SnapshotOffer};
+use crate::snapshot::{self, Checksums, OutgoingSnapshot, SnapshotOffer};
 use crate::status::{Blockage, Leadership, Progress, Stall};
 use crate::transport::peers::Peers;
 use crate::transport::{FetchEnd, Local, Network, PeerMessage};
@@ -278,6 +278,14 @@ impl<R: Send + 'static> Handle<R> {
         self.shared.allowed_append_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Internal. Tells the size of the state, and the room that the disk can still spare. Both
+    /// bound the log that stays for members that lag.
+    #[doc(hidden)]
+    pub fn note_sizes(&self, state_bytes: u64, spare_bytes: u64) {
+        let copy_bytes = state_bytes.saturating_add(snapshot::COPY_OVERHEAD_BYTES);
+        self.shared.spilled_bytes_max.store(copy_bytes.min(spare_bytes), Ordering::Relaxed);
+    }
+
     /// Internal. Begins a new file of the log, unless no entry was appended since the last seal of
     /// this run. Returns an index for [`Handle::purge_log`]: the older files hold no entry of the
     /// log after it. That entry need not be committed. Blocks.
@@ -386,7 +394,7 @@ impl<R: Send + 'static> Handle<R> {
     /// and durable, or it could not be fetched. Not for async threads, because it reads the whole
     /// directory, and waits for capacity in the event queue.
     pub fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) {
-        Local::snapshot_fetched(self, offer, complete);
+        Local::snapshot_fetched(self, offer, complete.then(Checksums::new));
     }
 
     /// Returns the index of the newest change of members that is in force. Once it is applied here,
@@ -450,8 +458,9 @@ impl<R: Send + 'static> Local for Handle<R> {
         Handle::outgoing_snapshot(self, at)
     }
 
-    fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) -> FetchEnd {
-        let verified = self.shared.snapshotter.upgrade().filter(|_| complete).map(|state| state.verify(&offer.path));
+    fn snapshot_fetched(&self, offer: SnapshotOffer, received: Option<Checksums>) -> FetchEnd {
+        let complete = self.shared.snapshotter.upgrade().zip(received);
+        let verified = complete.map(|(state, received)| snapshot::verify_received(&*state, &offer.path, &received));
         let end = match verified {
             Some(Ok(())) => FetchEnd::Complete,
             None => FetchEnd::GivenUp,
@@ -471,9 +480,7 @@ impl<R: Send + 'static> Local for Handle<R> {
     }
 
     fn snapshot_refused(&self, at: Position) {
-        if self.shared.outgoing.named(at).is_some() {
-            self.shared.outgoing.set(None);
-        }
+        self.shared.outgoing.doubt(at);
     }
 
     fn report_unreachable(&self, id: u64) {

@@ -117,7 +117,7 @@ pub use crate::metrics::{
     DurationHistogram, Histogram, HistogramSnapshot, Metrics, RoundTripHistogram, SnapshotHistogram,
 };
 pub use crate::position::{Conf, Position};
-pub use crate::snapshot::{OutgoingSnapshot, SnapshotOffer, Snapshotter};
+pub use crate::snapshot::{Checksums, OutgoingSnapshot, SnapshotOffer, Snapshotter};
 #[doc(hidden)]
 pub use crate::start::start_reporting;
 pub use crate::start::{JoinGuard, start, start_on};

@@ -47,6 +47,8 @@ pub(crate) struct Shared<R> {
     pub(crate) faulted: AtomicBool,
     /// Bytes of a leader's entries that the log may still take. At 0 the log is paused.
     pub(crate) allowed_append_bytes: AtomicU64,
+    /// Bytes of old entries that are worth keeping for other members.
+    pub(crate) spilled_bytes_max: AtomicU64,
     pub(crate) replies: Replies,
 }
 

@@ -5,12 +5,13 @@
 //!
 //! Life of a snapshot:
 //!
-//! 1. The leader writes one when raft asks for it, on a thread of its own, verifies it, and
-//!    offers it. A leader that finds damage stops, so the next leader sends its own state. Raft's
+//! 1. The leader writes one when raft asks for it, on a thread of its own, and offers it. Raft's
 //!    message contains only the snapshot's name.
 //! 2. The lagging member fetches the directory through its transport
 //!    ([`Transport::fetch`](crate::Transport::fetch)). Raft hears of the snapshot when it is
-//!    complete, and verified there too.
+//!    complete. Both ends compare the bytes that pass with the state's [`Checksums`], so neither
+//!    reads the files for that. After a mismatch the leader verifies its next snapshot whole. If it
+//!    finds damage it stops, so the next leader sends its own state.
 //! 3. The log notes which snapshot is about to be installed.
 //! 4. The state machine switches to the fetched directory, durably.
 //! 5. The log removes its entries, begins after the snapshot, and removes the note.
@@ -21,13 +22,10 @@
 //!
 //! Limits: one outgoing and one incoming snapshot at a time. An outgoing one is removed after
 //! [`IDLE_TICKS`] without a member that needs it. While it is offered, the log keeps the entries
-//! after it, up to [`KEPT_FOR_SNAPSHOT`] times what it keeps anyway. If the snapshot itself is
-//! larger than that, the log keeps as many bytes as the snapshot has, up to
-//! [`KEPT_FOR_SNAPSHOT_MAX`] times that limit. A member that takes longer to fetch gets another
-//! snapshot, with new files: a member that cannot take it, perhaps because its disk is full, must
-//! not cost its leader more disk space. The incoming part of a snapshot is kept until another one
-//! is offered or none is needed.
+//! after it, by the rule of `node/truncation.rs`. The incoming part of a snapshot is kept until
+//! another one is offered or none is needed.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,11 +46,13 @@ pub(crate) const OFFER_TICKS: usize = 20;
 /// Context of an offer to a blocked member, which replaces its state and keeps its log.
 pub(crate) const STATE_ONLY: &[u8] = b"s";
 
-/// Factor for the bytes that the log keeps while a snapshot is offered. See the module's essay.
-pub(crate) const KEPT_FOR_SNAPSHOT: u64 = 8;
+/// What a copy costs beside the bytes of the state. A flood writes as much while a small state is
+/// flushed, offered and installed.
+pub(crate) const COPY_OVERHEAD_BYTES: u64 = 512 << 20;
 
-/// Factor on top of [`KEPT_FOR_SNAPSHOT`], if the snapshot is as large.
-pub(crate) const KEPT_FOR_SNAPSHOT_MAX: u64 = 4;
+/// Internal. The CRC-32C of whole files of a snapshot, by their names.
+#[doc(hidden)]
+pub type Checksums = BTreeMap<String, u32>;
 
 /// Copies the state, which may change meanwhile.
 pub trait Snapshotter: Send + Sync {
@@ -72,6 +72,24 @@ pub trait Snapshotter: Send + Sync {
     fn verify(&self, _dir: &Path) -> Result<(), Fault> {
         Ok(())
     }
+
+    /// Internal. Does the same, except for files whose checksums the directory records. Returns
+    /// those checksums, which the caller compares.
+    ///
+    /// # Errors
+    /// Same as [`Snapshotter::verify`].
+    #[doc(hidden)]
+    fn verify_unsummed(&self, dir: &Path) -> Result<Checksums, Fault> {
+        self.verify(dir).map(|()| Checksums::new())
+    }
+}
+
+/// Checks a fetched directory, whose files have arrived with these checksums. It reads the files
+/// only if one differs or is not known.
+pub(crate) fn verify_received(state: &dyn Snapshotter, dir: &Path, received: &Checksums) -> Result<(), Fault> {
+    let recorded = state.verify_unsummed(dir)?;
+    let are_equal = recorded.iter().all(|(name, checksum)| received.get(name) == Some(checksum));
+    if are_equal { Ok(()) } else { state.verify(dir) }
 }
 
 /// A snapshot that is offered. Its directory is removed with the last reference.
@@ -80,8 +98,8 @@ pub struct OutgoingSnapshot {
     pub at: Position,
     pub(crate) conf: Conf,
     pub path: PathBuf,
-    /// Size of all its files.
-    pub(crate) bytes: u64,
+    /// Of the files that are not verified yet.
+    pub(crate) checksums: Checksums,
 }
 
 /// Returns the size of the files in a directory, as far as they can be read.
@@ -154,6 +172,8 @@ pub(crate) struct Outgoing {
 #[derive(Debug, Default)]
 struct OutgoingState {
     wanted: bool,
+    /// A snapshot could not be read, or has failed a check. So the next one is verified whole.
+    is_doubted: bool,
     ready: Option<Arc<OutgoingSnapshot>>,
 }
 
@@ -193,15 +213,28 @@ impl Outgoing {
         let before = {
             let mut state = self.state.lock();
             state.wanted = false;
+            state.is_doubted &= snapshot.is_none();
             std::mem::replace(&mut state.ready, snapshot.map(Arc::new))
         };
         // After the lock is released, because removing files takes time.
         drop(before);
     }
 
-    /// Returns the position of the snapshot in the log, and its size.
-    pub(crate) fn at(&self) -> Option<(Position, u64)> {
-        self.state.lock().ready.as_ref().map(|ready| (ready.at, ready.bytes))
+    /// Withdraws the snapshot with this name, because it may be damaged.
+    pub(crate) fn doubt(&self, at: Position) {
+        if self.named(at).is_some() {
+            self.state.lock().is_doubted = true;
+            self.set(None);
+        }
+    }
+
+    pub(crate) fn is_doubted(&self) -> bool {
+        self.state.lock().is_doubted
+    }
+
+    /// Returns the position of the snapshot in the log.
+    pub(crate) fn at(&self) -> Option<Position> {
+        self.state.lock().ready.as_ref().map(|ready| ready.at)
     }
 
     /// Returns the snapshot with this name.
@@ -217,7 +250,12 @@ mod tests {
     fn outgoing(index: u64, dir: &Path) -> OutgoingSnapshot {
         let mut conf = Conf { index, ..Conf::default() };
         conf.state.learners.push(9);
-        OutgoingSnapshot { at: Position { index, term: 1 }, conf, path: dir.join(format!("out-{index}")), bytes: 0 }
+        OutgoingSnapshot {
+            at: Position { index, term: 1 },
+            conf,
+            path: dir.join(format!("out-{index}")),
+            checksums: Default::default(),
+        }
     }
 
     // Raft asks at each heartbeat, and a copy of a large state takes longer than that.

@@ -20,7 +20,9 @@ use crate::event::NodeEvent;
 use crate::fatal::gate::Gate;
 use crate::handle::{Handle, HandleLimits};
 use crate::health::Health;
-use crate::log::{BOOTSTRAP_INDEX, EngineLog, Log, LogStore, LogWrite, RaftStorage, Recovered, unless_given_up};
+use crate::log::{
+    BOOTSTRAP_INDEX, EngineLog, Log, LogStore, LogWrite, RaftStorage, Recovered, SpillingLog, unless_given_up,
+};
 use crate::log_thread::{WriteQueue, Written};
 use crate::node::raft_logger;
 use crate::node::state::{Node, ReadRoleSource, Snapshots};
@@ -32,6 +34,7 @@ use crate::proposals::waiting::Waiting;
 use crate::reads::exchange::Reads;
 use crate::reads::rounds::ReadRounds;
 use crate::shared::Shared;
+use crate::snapshot::COPY_OVERHEAD_BYTES;
 use crate::state_machine::StateMachine;
 use crate::status::{Leadership, StatusCells};
 use crate::threads::event_queue;
@@ -69,6 +72,7 @@ pub fn start_reporting<S: StateMachine>(
 ) -> Result<(Handle<S::Reply>, JoinGuard), StartError> {
     config.validate()?;
     let log = EngineLog::open(&config.data_dir, config.log_bytes_flush)?;
+    let log = SpillingLog::new(log, config.snapshot_dir.clone()).map_err(Fault::from)?;
     start_threads(assemble(config, state_machine, Arc::new(log), transport)?, Arc::new(report))
 }
 
@@ -209,6 +213,7 @@ pub(crate) fn assemble<S: StateMachine>(
         stopping: AtomicBool::new(false),
         faulted: AtomicBool::new(false),
         allowed_append_bytes: AtomicU64::new(u64::MAX),
+        spilled_bytes_max: AtomicU64::new(COPY_OVERHEAD_BYTES),
         replies,
     });
     let writes = Arc::new(WriteQueue::default());
@@ -262,6 +267,7 @@ pub(crate) fn assemble<S: StateMachine>(
             fetched: None,
             installing: None,
         },
+        laggards: Default::default(),
         config: config.clone(),
     };
     node.set_conf(conf);

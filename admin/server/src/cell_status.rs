@@ -84,7 +84,8 @@ impl AdminCalls {
             member.differing_tenants = differing.map(|(_, id)| name(*id)).collect();
 
             let of = health.members.iter().find(|of| of.member.id == member.id);
-            member.health = of.map(|of| health_of(&of.state));
+            let copying = health.copying.iter().find(|(id, _)| *id == member.id);
+            member.health = of.map(|of| health_of(&of.state, copying.map_or("", |(_, progress)| progress)));
         }
 
         cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
@@ -150,10 +151,10 @@ impl AdminCalls {
     }
 }
 
-fn health_of(state: &MemberState) -> get_cell_response::Health {
+fn health_of(state: &MemberState, progress: &str) -> get_cell_response::Health {
     match state {
         MemberState::Up { entries_behind } => {
-            get_cell_response::Health { is_up: true, reason: String::new(), entries_behind: *entries_behind }
+            get_cell_response::Health { is_up: true, reason: progress.to_string(), entries_behind: *entries_behind }
         }
         MemberState::Down { reason } => {
             get_cell_response::Health { is_up: false, reason: reason.clone(), entries_behind: None }

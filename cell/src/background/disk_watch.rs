@@ -4,6 +4,7 @@
 
 use std::sync::{Arc, Weak};
 
+use tenure_storage::Engine as _;
 use tokio::time::{Instant, sleep};
 
 use crate::member::disk;
@@ -50,6 +51,7 @@ async fn look(cell: &Arc<Inner>) {
     let looked = tenure_tasks::spawn_blocking("disk", move || {
         cell.disk.look_with(cell.store.engine());
         cell.raft.allow_appends(cell.disk.allowed_append_bytes());
+        cell.raft.note_sizes(cell.store.engine().disk_bytes(), cell.disk.spare_bytes());
         cell.peers.keep_free(cell.disk.snapshot_kept_bytes());
         drop(cell);
         drop(compacting);

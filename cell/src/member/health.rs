@@ -101,6 +101,8 @@ impl Majority {
 pub struct CellHealth {
     pub members: Arc<[MemberHealth]>,
     pub majority: Majority,
+    /// The members that fetch a copy of the state, by id, each with its progress in words.
+    pub copying: Vec<(u64, String)>,
 }
 
 impl CellHealth {
@@ -119,7 +121,7 @@ impl CellHealth {
             MemberState::Down { reason } => reason.starts_with(STALLED),
         };
         let voters = members.iter().filter(|of| !of.member.is_learner);
-        CellHealth { members: members.into(), majority: Majority::of(voters.map(answers)) }
+        CellHealth { members: members.into(), majority: Majority::of(voters.map(answers)), copying: Vec::new() }
     }
 }
 

@@ -281,6 +281,10 @@ impl raft::Snapshotter for StateCopier {
     fn verify(&self, dir: &Path) -> Result<(), Fault> {
         self.0.verify(dir)
     }
+
+    fn verify_unsummed(&self, dir: &Path) -> Result<raft::Checksums, Fault> {
+        RocksEngine::verify_unsummed(dir)
+    }
 }
 
 impl CellObserver {

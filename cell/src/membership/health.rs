@@ -14,7 +14,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use prost::Message as _;
 use tenure_raft_server::Stall;
-use tenure_raft_server::transport::peers::{CallError, PeerStats};
+use tenure_raft_server::transport::peers::{CallError, Copying, PeerStats};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
@@ -120,6 +120,12 @@ impl Inner {
         let majority = Majority::of(voters.map(|(_, answer)| !matches!(answer, Answer::Missing)));
         let has_majority = majority == Majority::Answers;
 
+        let copying = membership.members.iter().zip(&answers).filter_map(|(member, answer)| match answer {
+            Answer::State(state) if !state.copying.is_empty() => Some((member.id, state.copying.clone())),
+            Answer::State(_) | Answer::Nothing | Answer::Missing => None,
+        });
+        let copying = copying.collect();
+
         let stats = self.peers.stats();
         let health = membership.members.iter().zip(answers).map(|(member, answer)| {
             let state = match answer {
@@ -138,7 +144,7 @@ impl Inner {
             };
             MemberHealth { member: member.clone(), state }
         });
-        CellHealth { members: health.collect(), majority }
+        CellHealth { members: health.collect(), majority, copying }
     }
 
     async fn ask_voter(&self, id: u64) -> OtherVoter {
@@ -205,11 +211,22 @@ impl Inner {
             commit_index: status.commit_index,
             stall: stall_text.unwrap_or_default(),
             is_verifying: self.turns_taken.load(Ordering::SeqCst) > 0,
+            copying: self.peers.copying().map(describe_copy).unwrap_or_default(),
             is_unconfirmed: stall == Some(Stall::Confirm),
             waits_for_backup: self.retention.is_waiting(status.is_leader),
             ..PeerAnswer::default()
         }
     }
+}
+
+fn describe_copy(copy: Copying) -> String {
+    let percent = 100 - copy.rest_bytes.saturating_mul(100).div_ceil(copy.whole_bytes.max(1));
+    let left = match copy.time_left().map(|left| left.as_secs()) {
+        Some(seconds @ ..100) => format!(", about {seconds} s left"),
+        Some(seconds) => format!(", about {} min left", seconds.div_ceil(60)),
+        None => String::new(),
+    };
+    format!("has copied {percent} % of {} MiB{left}", copy.whole_bytes.div_ceil(1 << 20))
 }
 
 /// Reads the answer of another member.

@@ -5,7 +5,8 @@
 //! carries out what it answers (`node/health.rs`).
 //!
 //! Work *stands still* while some is due and none gets done. Work that advances is healthy, however
-//! far behind it is, so overload alone changes nothing. A standstill has two consequences:
+//! far behind it is, so overload alone changes nothing. Bytes that cross a full link count as work
+//! done, because one entry may take seconds there. A standstill has two consequences:
 //!
 //! - A leader hands over, if other members could do better ([`Health::hand_over`]).
 //! - A member reports a [`Stall`], so that its clients go elsewhere ([`Health::stall`]).
@@ -93,6 +94,9 @@ pub(crate) struct Health {
     pub(crate) hand_over_ticks: usize,
     /// Ticks until this member may stand for election again.
     abstain_ticks: usize,
+    /// The transport's counts for some members at the last tick, and whether one had grown.
+    flows: Vec<(u64, u64)>,
+    is_sending: bool,
 }
 
 impl Health {
@@ -127,6 +131,18 @@ impl Health {
             let is_unheard = follower.note.is_forwarding && follower.silent_ticks <= self.timeout_ticks;
             follower.unheard_ticks = if is_unheard { follower.unheard_ticks + 1 } else { 0 };
         }
+    }
+
+    /// Takes in [`Transport::flow_to`](crate::Transport::flow_to) of some members, by their ids.
+    pub(crate) fn on_flows(&mut self, flows: Vec<(u64, u64)>) {
+        let has_grown = |(id, flow): &(u64, u64)| self.flows.iter().any(|(of, before)| of == id && before < flow);
+        self.is_sending = flows.iter().any(has_grown);
+        self.flows = flows;
+    }
+
+    /// Returns whether a full link has delivered since the tick before.
+    pub(crate) fn is_sending(&self) -> bool {
+        self.is_sending
     }
 
     /// Returns whether a standstill is so long that a vote on that disk could miss its election.

@@ -12,7 +12,8 @@
 //! 2. The log thread writes and syncs it, and reports that with [`Log::mark_persisted`]. From then
 //!    on it may leave the tail, oldest first, when the tail is over its limit.
 //! 3. Once the state has it durably, [`Log::hide_through`] hides it from all readers, and
-//!    [`LogStore::truncate`] removes it from the store.
+//!    [`LogStore::truncate`] removes it from the store. While another member needs it, it is
+//!    [spilled](spill) first.
 //! 4. Its bytes stay in a file until that file is used again, or until [`LogStore::seal`] and
 //!    [`LogStore::purge`] remove them.
 //!
@@ -34,6 +35,8 @@ mod guarded_file;
 mod leftovers;
 mod memory;
 mod prefilled_files;
+mod spill;
+mod spill_file;
 mod store;
 mod synced_mark;
 mod tail;
@@ -42,6 +45,7 @@ mod tests;
 
 pub use self::engine::EngineLog;
 pub use self::memory::MemoryLog;
+pub(crate) use self::spill::SpillingLog;
 pub(crate) use self::store::entry_bytes;
 pub use self::store::{Appended, BOOTSTRAP_INDEX, LogStore, LogWrite, Recovered};
 pub(crate) use self::tail::{Log, RaftStorage, unless_given_up};

@@ -144,6 +144,18 @@ pub trait LogStore: Send + Sync + 'static {
     fn purge(&self) -> Result<bool, Fault> {
         Ok(true)
     }
+
+    /// Internal. Tells that only other members need the entries through this index. The store may
+    /// then keep them more cheaply, and lose them at a restart. Never waits.
+    #[doc(hidden)]
+    fn spill(&self, _through_index: u64) {}
+
+    /// Internal. Returns false if reading so many bytes from this entry on would wait long. The
+    /// store then fetches them, for a later call.
+    #[doc(hidden)]
+    fn is_at_hand(&self, _index: u64, _bytes: u64) -> bool {
+        true
+    }
 }
 
 /// Returns the hard state of a log that begins after a snapshot. No vote is forgotten, and

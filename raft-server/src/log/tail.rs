@@ -26,6 +26,8 @@ pub(crate) struct Log {
 
 struct Tail {
     truncated: Position,
+    /// The entries through this index stay only for other members.
+    spilled_index: u64,
     /// Contiguous, up to `last_index`. May begin after `truncated.index + 1`; the entries in
     /// between are on disk only.
     entries: VecDeque<Entry>,
@@ -57,7 +59,7 @@ impl Growth {
 
     /// Returns the bytes appended up to `index`, or up to one step less.
     fn bytes_through(&self, index: u64) -> u64 {
-        let through = self.steps.iter().take_while(|(end, _)| *end <= index).last();
+        let through = self.steps.range(..self.steps.partition_point(|(end, _)| *end <= index)).next_back();
         through.map_or(self.truncated_bytes, |(_, bytes)| *bytes)
     }
 
@@ -85,7 +87,15 @@ impl Log {
             growth.steps.push_back((last_index, growth.total_bytes));
         }
         let (entries, entries_bytes) = (VecDeque::new(), 0);
-        let tail = Tail { truncated, entries, entries_bytes, last_index, persisted_index: last_index, growth };
+        let tail = Tail {
+            truncated,
+            spilled_index: 0,
+            entries,
+            entries_bytes,
+            last_index,
+            persisted_index: last_index,
+            growth,
+        };
         Log { store, tail: Mutex::new(tail), cache_bytes_max, start: (hard_state, conf), outgoing: Arc::default() }
     }
 
@@ -171,12 +181,32 @@ impl Log {
         self.store.entries(low, from_disk_until, bytes_max).map(Some)
     }
 
-    /// Reads the entries up to this durable one from the disk, which checks them.
+    /// Reads the entries up to this durable one from the disk, which checks them. Spilled entries
+    /// are left out, because no start needs them.
     ///
     /// # Errors
     /// A [`Fault`] if the disk cannot be read, or has lost an entry.
     pub(crate) fn verify_through(&self, index: u64) -> Result<(), Fault> {
-        super::store::verify_entries(&*self.store, || self.truncated().index + 1, index)
+        let first = || {
+            let tail = self.tail.lock();
+            tail.truncated.index.max(tail.spilled_index) + 1
+        };
+        super::store::verify_entries(&*self.store, first, index)
+    }
+
+    /// Has the entries through this index spilled, unless they are truncated. The state must have
+    /// them durably.
+    pub(crate) fn spill_through(&self, index: u64) {
+        let mut tail = self.tail.lock();
+        if index > tail.truncated.index {
+            tail.spilled_index = tail.spilled_index.max(index);
+            self.store.spill(index);
+        }
+    }
+
+    pub(crate) fn has_spilled(&self) -> bool {
+        let tail = self.tail.lock();
+        tail.spilled_index > tail.truncated.index
     }
 
     /// Hides the entries up to `through`. The caller has [`LogStore::truncate`] called afterwards.
@@ -204,6 +234,7 @@ impl Log {
         let step_bytes = tail.growth.step_bytes;
         *tail = Tail {
             truncated: at,
+            spilled_index: 0,
             entries: VecDeque::new(),
             entries_bytes: 0,
             last_index: at.index,
@@ -225,7 +256,8 @@ impl Log {
             return tail.truncated.index;
         };
         let target = tail.growth.truncated_bytes + excess;
-        let within = tail.growth.steps.iter().take_while(|(_, end)| *end <= target).last();
+        let steps = &tail.growth.steps;
+        let within = steps.range(..steps.partition_point(|(_, end)| *end <= target)).next_back();
         within.map_or(tail.truncated.index, |(index, _)| *index)
     }
 
@@ -317,9 +349,14 @@ impl raft::Storage for RaftStorage {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         let Some(bytes_max) = max_size.into() else { return self.without_data(low, high) };
+        // All writes would wait for the read. Raft asks again at the member's next answer.
+        if context.can_async() && !self.0.store.is_at_hand(low, bytes_max) {
+            return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
+        }
+
         let mut entries = Vec::new();
         let mut bytes = 0u64;
         let mut next = low;

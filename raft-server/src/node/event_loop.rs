@@ -1,7 +1,6 @@
 //! The loop: takes events, and does what they make possible. See the essay of [`node`](super).
 
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use tenure_storage::Fault;
@@ -9,7 +8,6 @@ use tenure_storage::Fault;
 use super::state::{Node, raft_fault};
 use crate::event::NodeEvent;
 use crate::proposals::waiting::Waiter;
-use crate::snapshot;
 use crate::transport::PeerMessage;
 
 /// Events handled before the loop does what they made possible, so that neither part starves the
@@ -74,7 +72,10 @@ impl<R: Send + 'static> Node<R> {
 
     pub(crate) fn on_event(&mut self, event: NodeEvent<R>) -> Result<(), Fault> {
         match event {
-            NodeEvent::Tick => self.on_tick(),
+            NodeEvent::Tick => {
+                self.on_tick();
+                self.follow_laggards()?;
+            }
             NodeEvent::Message(message) => match *message {
                 PeerMessage::Raft(message) => self.on_message(message)?,
                 PeerMessage::Forward(message) => self.on_forward(message),
@@ -84,7 +85,7 @@ impl<R: Send + 'static> Node<R> {
             NodeEvent::Applied => self.on_applied(),
             NodeEvent::Durable => {
                 self.on_applied();
-                self.truncate()?;
+                self.on_durable()?;
             }
             NodeEvent::Truncate { through, done } => {
                 self.on_applied();
@@ -137,7 +138,10 @@ impl<R: Send + 'static> Node<R> {
             // Proposals whose callers went away must not use up the capacity for new ones.
             self.shared.queue.lock().lanes.retain(|proposal| !proposal.is_abandoned());
         }
-        if self.sending.on_tick() {
+        self.measure_flow();
+        if self.health.is_sending() {
+            self.sending.on_progress();
+        } else if self.sending.on_tick() {
             self.send_again();
         }
 
@@ -162,54 +166,6 @@ impl<R: Send + 'static> Node<R> {
             self.raw.advance_apply_to(applied);
             self.answer_reads(applied);
         }
-    }
-
-    /// Removes from the log what the state has durably. Keeps the newest entries, for members that
-    /// lag a little, and those after a snapshot that is on its way.
-    fn truncate(&mut self) -> Result<(), Fault> {
-        if self.snapshots.making || self.snapshots.installing.is_some() {
-            return Ok(());
-        }
-
-        // The apply thread may be ahead of what raft has heard.
-        let durable = self.shared.status.durable_index.load(Ordering::Acquire);
-        let mut through = durable.min(self.raw.raft.raft_log.applied);
-        if !self.is_alone() {
-            let catchup = self.config.log_catchup_bytes;
-            let newest = self.raw.raft.raft_log.applied.saturating_sub(self.config.log_catchup_entries);
-            through = through.min(newest.max(self.log.index_before_last(catchup)));
-            if let Some((at, bytes)) = self.log.outgoing.at() {
-                let least = catchup.max(self.config.log_bytes_flush) * snapshot::KEPT_FOR_SNAPSHOT;
-                let kept = bytes.clamp(least, least * snapshot::KEPT_FOR_SNAPSHOT_MAX);
-                through = through.min(at.index.max(self.log.index_before_last(kept)));
-            }
-        }
-
-        if through > self.log.truncated().index {
-            self.writes.push_truncate(self.log.hide_through(through)?);
-        }
-        Ok(())
-    }
-
-    /// Truncates the log through this index, or not at all. Keeps nothing for members that lag.
-    fn truncate_for_purge(&mut self, through: u64, done: Sender<()>) -> Result<(), Fault> {
-        if self.snapshots.installing.is_some() {
-            return Ok(());
-        }
-
-        if through > self.log.truncated().index {
-            let durable = self.shared.status.durable_index.load(Ordering::Acquire);
-            let is_in_state = through <= durable.min(self.raw.raft.raft_log.applied);
-            let is_after_snapshot = self.log.outgoing.at().is_some_and(|(at, _)| at.index < through);
-            if !is_in_state || is_after_snapshot || self.snapshots.making {
-                return Ok(());
-            }
-            self.log.hide_through(through)?;
-        }
-
-        // Also if the log was that short before: its records may still hold a sealed file back.
-        self.writes.push_truncate_and_tell(self.log.truncated(), done);
-        Ok(())
     }
 
     /// Does everything that the last events made possible.
@@ -266,6 +222,10 @@ impl<R: Send + 'static> Node<R> {
             self.shared.reads.rounds.lock().forget_members();
             let mut queue = self.shared.queue.lock();
             queue.lanes.retain(|proposal| matches!(proposal.waiter, Waiter::Local(_)));
+        }
+
+        if self.leads_term != leads_term && leads_term.is_some() {
+            self.inherit_laggards();
         }
 
         if self.leads_term != leads_term && self.apply.blocked_at().is_some() {

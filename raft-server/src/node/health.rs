@@ -36,8 +36,20 @@ impl<R: Send + 'static> Node<R> {
         *self.shared.status.verdict.lock() = Verdict { stall: self.stall(), applied_index, confirmed_rounds, ends_at };
     }
 
+    /// Notes whether a full link delivers to a member for which this one's commands wait.
+    pub(super) fn measure_flow(&mut self) {
+        let flow_to = |id: u64| (id, self.transport.flow_to(id));
+        let flows = if self.is_leader() {
+            self.conf.state.voters.iter().copied().filter(|id| self.health.is_prompt(*id)).map(flow_to).collect()
+        } else {
+            vec![flow_to(self.raw.raft.leader_id)]
+        };
+        self.health.on_flows(flows);
+    }
+
     fn measure_work(&mut self, applied_index: u64, confirmed_rounds: u64, read_point: u64) {
         let is_leader = self.is_leader();
+        let is_sending = self.health.is_sending();
         let is_unfit = self.append_paused() || self.lacks_entries() || self.lags_in_applying();
         let reads_freely = self.shared.status.reads_freely.load(Ordering::Acquire);
         let raft = &self.raw.raft;
@@ -47,10 +59,10 @@ impl<R: Send + 'static> Node<R> {
         let health = &mut self.health;
         health.log.on_tick(Work { done: log.persisted, due: log.last_index() });
         health.apply.on_tick(Work { done: applied_index, due: log.committed.min(log.persisted) });
-        health.commit.on_tick(only_if(is_leader, Work { done: log.committed, due: log.last_index() }));
+        health.commit.on_tick(only_if(is_leader && !is_sending, Work { done: log.committed, due: log.last_index() }));
         health.receive.on_tick(only_if(!is_leader, Work { done: log.committed, due: read_point }));
         let forwarded = Work { done: self.sending.acknowledged, due: self.sending.next };
-        health.forward.on_tick(only_if(is_forwarding, forwarded));
+        health.forward.on_tick(only_if(is_forwarding && !is_sending, forwarded));
         health.confirm.on_tick(only_if(!reads_freely, Work { done: confirmed_rounds, due: u64::MAX }));
         health.on_tick(raft.term, is_leader, is_unfit);
     }
@@ -147,7 +159,11 @@ impl<R: Send + 'static> Node<R> {
             let is_making_snapshot = self.snapshots.making
                 && !self.snapshots.has_failed
                 && self.raw.raft.prs().get(message.to).is_some_and(is_late);
-            self.add_report(message, Note { is_making_snapshot, ..self.health.leader_note(&self.conf.state.voters) });
+            let of_health = self.health.leader_note(&self.conf.state.voters);
+            self.add_report(
+                message,
+                Note { is_making_snapshot, needed_after: self.laggards.needed_after, ..of_health },
+            );
         } else if message.msg_type == MessageType::MsgHeartbeatResponse {
             self.add_report(message, self.health.follower_note(self.raw.raft.term));
         }
@@ -162,6 +178,7 @@ impl<R: Send + 'static> Node<R> {
             && let Some(note) = note
         {
             self.health.on_leader_note(note);
+            self.laggards.needed_after = note.needed_after;
             self.read_report(message, note);
         }
 

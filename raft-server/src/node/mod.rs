@@ -65,3 +65,4 @@ mod reads;
 mod ready;
 mod snapshots;
 pub(crate) mod state;
+mod truncation;

@@ -11,7 +11,7 @@ use super::state::Node;
 use crate::event::NodeEvent;
 use crate::position::Position;
 use crate::snapshot;
-use crate::snapshot::{OutgoingSnapshot, SnapshotOffer};
+use crate::snapshot::{Checksums, OutgoingSnapshot, SnapshotOffer};
 use crate::transport::Message;
 
 impl<R: Send + 'static> Node<R> {
@@ -115,12 +115,19 @@ impl<R: Send + 'static> Node<R> {
         self.snapshots.made += 1;
         let path = self.config.snapshot_dir.join(format!("out-{:x}-{}", self.shared.life, self.snapshots.made));
         let (snapshotter, events) = (Arc::clone(&self.snapshots.snapshotter), self.shared.events.clone());
+        let is_doubted = self.log.outgoing.is_doubted();
         let write = move || {
+            let write = || {
+                let index = snapshotter.write_to(&path)?;
+                if is_doubted {
+                    snapshotter.verify(&path)?;
+                    return Ok((index, path.clone(), Checksums::new()));
+                }
+                Ok((index, path.clone(), snapshotter.verify_unsummed(&path)?))
+            };
             // Whatever happens to the writer, raft's thread must hear that it has ended.
-            let write = || snapshotter.write_to(&path).and_then(|index| snapshotter.verify(&path).map(|()| index));
             let written = tenure_tasks::catch("raft-snapshot", write);
             let written = written.unwrap_or_else(|panicked| Err(Fault::Engine(panicked.to_string())));
-            let written = written.map(|index| (index, path.clone(), snapshot::bytes_in(&path)));
             if written.is_err() {
                 snapshot::remove(&path);
             }
@@ -135,10 +142,10 @@ impl<R: Send + 'static> Node<R> {
         }
     }
 
-    pub(super) fn on_snapshot_made(&mut self, made: Result<(u64, PathBuf, u64), Fault>) -> Result<(), Fault> {
+    pub(super) fn on_snapshot_made(&mut self, made: Result<(u64, PathBuf, Checksums), Fault>) -> Result<(), Fault> {
         self.snapshots.making = false;
         let had_failed = std::mem::replace(&mut self.snapshots.has_failed, made.is_err());
-        let (index, path, bytes) = match made {
+        let (index, path, checksums) = match made {
             Ok(made) => made,
             Err(fault) if fault.is_damage() => return Err(fault),
             // A bad sector would fail every snapshot. The member ends without a mark of damage, and
@@ -157,7 +164,7 @@ impl<R: Send + 'static> Node<R> {
             Some(term) if self.conf.index <= index => {
                 let at = Position { index, term };
                 self.snapshots.idle_ticks = 0;
-                self.log.outgoing.set(Some(OutgoingSnapshot { at, conf: self.conf.clone(), path, bytes }));
+                self.log.outgoing.set(Some(OutgoingSnapshot { at, conf: self.conf.clone(), path, checksums }));
             }
             // The members changed meanwhile, or the log was replaced. Raft asks again.
             Some(_) | None => snapshot::remove(&path),

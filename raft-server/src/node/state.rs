@@ -79,6 +79,17 @@ pub(crate) struct Node<R> {
     /// This member's own reads, the newest first. Each waits for as long as it has a receiver.
     pub(crate) probes: Vec<oneshot::Receiver<Result<u64, ReadError>>>,
     pub(crate) snapshots: Snapshots,
+    pub(crate) laggards: Laggards,
+}
+
+/// What the members that lag need of the log; see `truncation.rs`.
+#[derive(Default)]
+pub(crate) struct Laggards {
+    /// They need the entries after this index, as the leader has last found. 0: no leader has told.
+    pub(super) needed_after: u64,
+    /// The same when this member was elected. It stands for members that have not answered since.
+    pub(super) at_election: u64,
+    pub(super) ticks: usize,
 }
 
 /// The part of raft's state that determines the [`ReadRole`](crate::reads::rounds::ReadRole) for

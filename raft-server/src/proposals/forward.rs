@@ -91,6 +91,11 @@ impl Sending {
         true
     }
 
+    /// Takes in that the commands are still crossing the link, so none is lost.
+    pub(crate) fn on_progress(&mut self) {
+        self.silent_ticks = 0;
+    }
+
     /// Counts one tick. Returns whether to send again from [`Sending::acknowledged`].
     pub(crate) fn on_tick(&mut self) -> bool {
         if self.acknowledged == self.next {

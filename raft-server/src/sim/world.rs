@@ -488,7 +488,10 @@ impl World {
             rot(&offer.path);
         }
         let (from, at) = (offer.from, offer.at);
-        let end = self.lives.get(&id).map(|life| Local::snapshot_fetched(life.handle(), offer, complete));
+        let end = self
+            .lives
+            .get(&id)
+            .map(|life| Local::snapshot_fetched(life.handle(), offer, complete.then(Default::default)));
         if let (Some(FetchEnd::Refused), Some(sender)) = (end, self.lives.get(&from)) {
             sender.handle().snapshot_refused(at);
         }

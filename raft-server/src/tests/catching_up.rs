@@ -50,7 +50,7 @@ async fn entries_that_a_member_lacks_are_sent_no_faster_than_they_leave() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_takes_no_more_entries_than_it_is_allowed() {
     let voters = [1, 2, 3];
-    let mut group = Group::with_heartbeat(&voters, HEARTBEAT_TICKS).await;
+    let group = Group::with_heartbeat(&voters, HEARTBEAT_TICKS).await;
     let leader = group.leader().await;
     let short = group.members[&voters.into_iter().find(|id| *id != leader).unwrap()].handle.clone();
     let dropped = || short.metrics().messages_dropped.load(Ordering::Relaxed);

@@ -65,6 +65,7 @@ struct Cluster {
     probes: BTreeMap<u64, Probe>,
     members: BTreeMap<u64, Member>,
     through_raft: &'static [u64],
+    catchup_entries: u64,
 }
 
 impl Cluster {
@@ -74,9 +75,21 @@ impl Cluster {
 
     /// Starts a cluster in which these members use [`ThroughRaft`].
     async fn start_with(through_raft: &'static [u64]) -> Self {
+        // Keeps little, so that a member soon lags too far behind.
+        Self::start_keeping(4, through_raft)
+    }
+
+    fn start_keeping(catchup_entries: u64, through_raft: &'static [u64]) -> Self {
         let probes = (1..=3).map(|id| (id, Probe::default())).collect();
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster { network: Network::default(), dir, probes, members: BTreeMap::new(), through_raft };
+        let mut cluster = Cluster {
+            network: Network::default(),
+            dir,
+            probes,
+            members: BTreeMap::new(),
+            through_raft,
+            catchup_entries,
+        };
         (1..=3).for_each(|id| cluster.boot(id));
         cluster
     }
@@ -98,9 +111,9 @@ impl Cluster {
             tick_ms: TICK_MS,
             election_timeout_ticks: ELECTION_TIMEOUT_TICKS,
             read_timeout_ticks: 50,
-            // Keeps little, so that a member soon lags too far behind.
             log_bytes_flush: 64 << 10,
-            log_catchup_entries: 4,
+            log_catchup_bytes: 64 << 10,
+            log_catchup_entries: self.catchup_entries,
             ..config(id, &dir)
         };
         let (machine, endpoint) = (self.probes[&id].boot(), self.network.endpoint(id));
@@ -347,6 +360,62 @@ async fn members_too_far_behind_get_a_snapshot() {
     assert_eq!(commands.len(), 53);
     assert_eq!(commands[commands.len() - 3..], [&b"add 4"[..], b"vote 4", b"after"]);
     until(|| cluster.handle(4).voters()[..] == [1, 2, 3, 4]).await;
+}
+
+impl Cluster {
+    /// Kills a follower. Returns it, and the two others with the leader first.
+    async fn kill_a_follower(&mut self) -> (u64, [u64; 2]) {
+        let leader = self.write(&[1, 2, 3], &numbered(0..1)[0]).await;
+        let [away, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        read_point(self.handle(away)).await;
+        self.kill(away);
+        (away, [leader, other])
+    }
+
+    /// Writes six times what a log keeps for itself.
+    async fn write_much(&self, ids: &[u64]) {
+        for command in numbered(0..100) {
+            self.write(ids, &Bytes::from([&command[..], &[b'x'; 4000]].concat())).await;
+        }
+    }
+
+    fn log_begins_after(&self, id: u64) -> u64 {
+        self.handle(id).shared().log.upgrade().unwrap().truncated().index
+    }
+
+    fn has_spilled(&self, id: u64) -> bool {
+        let files = std::fs::read_dir(config(id, &self.dir.path().join(id.to_string())).snapshot_dir).unwrap();
+        files.flatten().any(|file| file.file_name().to_string_lossy().starts_with("log-"))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_absent_member_gets_what_it_has_missed_also_from_the_next_leader() {
+    let mut cluster = Cluster::start_keeping(Config::LOG_CATCHUP_ENTRIES_DEFAULT, &[]);
+    let (away, rest) = cluster.kill_a_follower().await;
+    cluster.write_much(&rest).await;
+    cluster.hand_over_to(rest[1]).await;
+    cluster.write_much(&rest).await;
+    until(|| rest.iter().all(|id| cluster.has_spilled(*id))).await;
+
+    cluster.boot(away);
+    read_point(cluster.handle(away)).await;
+    assert!(cluster.probes[&away].entry_sizes.lock().iter().sum::<usize>() > 200, "it has applied each command");
+    until(|| rest.iter().all(|id| !cluster.has_spilled(*id))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_an_absent_member_goes_when_the_disk_needs_the_room() {
+    let mut cluster = Cluster::start_keeping(Config::LOG_CATCHUP_ENTRIES_DEFAULT, &[]);
+    let (away, rest) = cluster.kill_a_follower().await;
+    cluster.write_much(&rest).await;
+    until(|| rest.iter().all(|id| cluster.has_spilled(*id))).await;
+
+    rest.iter().for_each(|id| cluster.handle(*id).note_sizes(1 << 30, 100_000));
+    until(|| rest.iter().all(|id| !cluster.has_spilled(*id) && cluster.log_begins_after(*id) > 50)).await;
+    cluster.boot(away);
+    read_point(cluster.handle(away)).await;
+    assert_eq!(cluster.probes[&away].commands().len(), 101);
 }
 
 // The command beside a change of members records the change, and does not make it. So if it is lost

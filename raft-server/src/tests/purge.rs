@@ -41,7 +41,12 @@ async fn a_purge_keeps_the_entries_after_an_offered_snapshot() {
 
     let offer = |index| {
         let (at, path) = (Position { index, term: 1 }, dir.path().join("out"));
-        handle.shared().outgoing.set(Some(OutgoingSnapshot { at, conf: Conf::default(), path, bytes: 0 }));
+        handle.shared().outgoing.set(Some(OutgoingSnapshot {
+            at,
+            conf: Conf::default(),
+            path,
+            checksums: Default::default(),
+        }));
     };
     offer(through - 1);
     assert!(!handle.purge_log(through).unwrap());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::position::Position;
-use crate::snapshot::{OutgoingSnapshot, SnapshotOffer};
+use crate::snapshot::{Checksums, OutgoingSnapshot, SnapshotOffer};
 
 pub use raft::eraftpb::Message;
 
@@ -53,6 +53,12 @@ pub trait Transport: Send {
         None
     }
 
+    /// Internal. Returns a number that grows while the link to a member is full and delivers.
+    #[doc(hidden)]
+    fn flow_to(&self, _member_id: u64) -> u64 {
+        0
+    }
+
     /// Starts to fetch a snapshot, and reports the end with
     /// [`Handle::snapshot_fetched`](crate::Handle::snapshot_fetched). Of several offers the last
     /// one counts. Must not block.
@@ -91,10 +97,11 @@ pub(crate) enum FetchEnd {
 pub(crate) trait Local: Send + Sync {
     fn deliver(&self, messages: Vec<PeerMessage>);
     fn outgoing_snapshot(&self, at: Position) -> Option<Arc<OutgoingSnapshot>>;
-    /// Verifies a complete snapshot, and passes the result on to raft. Blocks.
-    fn snapshot_fetched(&self, offer: SnapshotOffer, complete: bool) -> FetchEnd;
-    /// Withdraws a snapshot that its receiver has refused. The next one is verified anew, so this
-    /// member finds out whether the damage is its own.
+    /// Verifies a complete snapshot, and passes the result on to raft. Blocks. `received` has the
+    /// checksums that the transport knows. `None`: the snapshot is not complete.
+    fn snapshot_fetched(&self, offer: SnapshotOffer, received: Option<Checksums>) -> FetchEnd;
+    /// Withdraws a snapshot that has failed a check at either end. The next one is verified whole,
+    /// so this member finds out whether the damage is its own.
     fn snapshot_refused(&self, at: Position);
     fn report_unreachable(&self, id: u64);
     fn report_removed(&self);

@@ -77,7 +77,8 @@ impl Transport for Endpoint {
         let Some(own) = self.network.connections.lock().members.get(&self.id).cloned() else { return };
         let started = tenure_tasks::spawn_thread("fetch-snapshot", move || {
             let copied = source.is_some_and(|source| copy(&source.path, &offer.path).is_ok());
-            if let (FetchEnd::Refused, Some(peer)) = (own.snapshot_fetched(offer, copied), peer) {
+            if let (FetchEnd::Refused, Some(peer)) = (own.snapshot_fetched(offer, copied.then(Default::default)), peer)
+            {
                 peer.snapshot_refused(at);
             }
         });

@@ -1,6 +1,7 @@
 //! Requests to other members, and the names in them.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use tonic::{Code, Request, Status};
 
 use super::codec::RawCodec;
 use super::config::{PeerIdentity, PeersConfig};
+use super::flow::Flow;
 use super::link::{Link, PeerExecutor};
 use super::refusal::PeerRefusal;
 use crate::transport::wire;
@@ -42,11 +44,18 @@ pub enum CallError {
 }
 
 pub(super) async fn connect(config: &PeersConfig, url: &str) -> Result<Link, CallError> {
-    connect_on(config, url, PeerExecutor::Runtime).await
+    connect_on(config, url, PeerExecutor::Runtime, Arc::default()).await
 }
 
-pub(super) async fn connect_on(config: &PeersConfig, url: &str, executor: PeerExecutor) -> Result<Link, CallError> {
-    Link::open(config, url, executor).await.map_err(|why| CallError::Unreachable(format!("connect to {url}: {why}")))
+pub(super) async fn connect_on(
+    config: &PeersConfig,
+    url: &str,
+    executor: PeerExecutor,
+    flow: Arc<Flow>,
+) -> Result<Link, CallError> {
+    Link::open(config, url, executor, flow)
+        .await
+        .map_err(|why| CallError::Unreachable(format!("connect to {url}: {why}")))
 }
 
 /// Returns a request that names both ends.

@@ -14,10 +14,15 @@
 //! snapshot for as long as a transfer uses it. A complete snapshot is synced and verified before
 //! raft hears of it.
 //!
+//! Each end passes over a file once, and computes its checksum on the way. The sender holds back
+//! the last chunk of a file that differs from the state's record. It cannot check a file that is
+//! continued, but the receiver does.
+//!
 //! Before each file, the rest of the snapshot must fit on the disk, beside the bytes that the
 //! member keeps free ([`Peers::keep_free`](super::Peers::keep_free)). Otherwise the transfer is
 //! given up, and its files are removed.
 
+use std::io;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -36,9 +41,9 @@ use super::client::{CallError, FETCH, connect, named, ready};
 use super::codec::RawCodec;
 use super::link::Link;
 use super::registry::PeerRegistry;
-use super::stats::SnapshotStats;
+use super::stats::{Copying, SnapshotStats};
 use crate::position::Position;
-use crate::snapshot::{OutgoingSnapshot, SnapshotOffer, bytes_in};
+use crate::snapshot::{Checksums, OutgoingSnapshot, SnapshotOffer, bytes_in};
 use crate::transport::{FetchEnd, Local};
 
 /// Bytes of a file in one chunk.
@@ -116,7 +121,7 @@ fn unchunk(mut chunk: Bytes) -> Result<Bytes, AttemptError> {
 
 /// Answers a request for a snapshot, or for a part of one.
 pub(super) async fn send(
-    local: &dyn Local,
+    local: &Arc<dyn Local>,
     mut request: Bytes,
     bytes_per_second: u64,
     stats: &SnapshotStats,
@@ -142,9 +147,15 @@ pub(super) async fn send(
     if !is_file_name(name) {
         return Err(Status::invalid_argument("no name of a file"));
     }
-    let mut file = File::open(snapshot.path.join(name)).await.map_err(failed)?;
-    file.seek(std::io::SeekFrom::Start(offset)).await.map_err(failed)?;
-    Ok(Box::pin(chunks(file, snapshot, bytes_per_second)))
+
+    let (local, at) = (Arc::clone(local), snapshot.at);
+    let doubt = move |error: io::Error| {
+        tracing::warn!(%error, "send a snapshot; this member verifies its files before it sends another");
+        local.snapshot_refused(at);
+        failed(error)
+    };
+    let file = SentFile::open(snapshot, name, offset).await.map_err(doubt.clone())?;
+    Ok(Box::pin(chunks(file, bytes_per_second).map(move |chunk| chunk.map_err(doubt.clone()))))
 }
 
 fn is_file_name(name: &str) -> bool {
@@ -165,33 +176,61 @@ async fn list(dir: &Path) -> std::io::Result<Bytes> {
     Ok(list.freeze())
 }
 
-/// Returns the rest of a file, at a limited rate. Holds the snapshot.
-fn chunks(
+/// The rest of a file that is being sent.
+struct SentFile {
+    /// Keeps the file.
+    _snapshot: Arc<OutgoingSnapshot>,
+    name: String,
     file: File,
-    snapshot: Arc<OutgoingSnapshot>,
-    bytes_per_second: u64,
-) -> impl Stream<Item = Result<Bytes, Status>> + Send {
-    let buffer = vec![0; CHUNK_BYTES];
-    let state = (file, snapshot, buffer, Instant::now());
-    futures::stream::unfold(state, move |(mut file, snapshot, mut buffer, due)| async move {
-        let began = Instant::now();
-        let read = match file.read(&mut buffer).await {
-            Ok(0) => return None,
-            Ok(read) => read,
-            Err(error) => {
-                return Some((
-                    Err(Status::internal(format!("read a snapshot: {error}"))),
-                    (file, snapshot, buffer, due),
-                ));
+    left_bytes: u64,
+    /// The checksum of what was read, and that of the state's record. `None`: none is compared.
+    checksums: Option<(u32, u32)>,
+    buffer: Vec<u8>,
+}
+
+impl SentFile {
+    async fn open(snapshot: Arc<OutgoingSnapshot>, name: &str, offset: u64) -> io::Result<Self> {
+        let mut file = File::open(snapshot.path.join(name)).await?;
+        let left_bytes = file.metadata().await?.len().saturating_sub(offset);
+        file.seek(io::SeekFrom::Start(offset)).await?;
+
+        let checksums = snapshot.checksums.get(name).filter(|_| offset == 0).map(|recorded| (0, *recorded));
+        let buffer = vec![0; CHUNK_BYTES];
+        Ok(SentFile { _snapshot: snapshot, name: name.to_owned(), file, left_bytes, checksums, buffer })
+    }
+
+    /// Returns no bytes at the end of the file.
+    async fn read(&mut self) -> io::Result<&[u8]> {
+        let count = self.file.read(&mut self.buffer).await?;
+        let bytes = &self.buffer[..count];
+        self.left_bytes = self.left_bytes.saturating_sub(count as u64);
+
+        if let Some((computed, recorded)) = &mut self.checksums {
+            *computed = crc32c::crc32c_append(*computed, bytes);
+            if self.left_bytes == 0 && computed != recorded {
+                return Err(io::Error::other(format!("the checksum of {} does not match", self.name)));
             }
-        };
-        let chunk = chunk(&buffer[..read]);
+        }
+        Ok(bytes)
+    }
+}
+
+/// Returns the chunks of a file, at a limited rate.
+fn chunks(file: SentFile, bytes_per_second: u64) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    futures::stream::try_unfold((file, Instant::now()), move |(mut file, due)| async move {
+        let began = Instant::now();
+        let bytes = file.read().await?;
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+
+        let chunk = chunk(bytes);
         let now = Instant::now();
-        let due = due.max(began - MADE_UP_MAX) + time_for(read, now - began, bytes_per_second);
+        let due = due.max(began - MADE_UP_MAX) + time_for(bytes.len(), now - began, bytes_per_second);
         if due > now {
             tokio::time::sleep_until(due).await;
         }
-        Some((Ok(chunk), (file, snapshot, buffer, due)))
+        Ok(Some((chunk, (file, due))))
     })
 }
 
@@ -207,10 +246,11 @@ pub(super) async fn run(registry: Weak<PeerRegistry>, offer: SnapshotOffer, urls
     let from = format!("{:x}", offer.from);
     let stats = registry.upgrade().and_then(|registry| registry.stats_of(offer.from)).unwrap_or_default();
     stats.received_snapshots.begin();
+    let mut received = Checksums::new();
     let complete = loop {
         let Some(registry) = registry.upgrade() else { return };
         let url = urls.get(attempts as usize % urls.len().max(1)).cloned().unwrap_or_default();
-        match attempt(&registry, &offer, &url).await {
+        match attempt(&registry, &offer, &url, &mut received).await {
             Ok(()) => break true,
             Err(AttemptError::Gone) => break false,
             Err(error @ AttemptError::NoRoom { .. }) => {
@@ -239,8 +279,9 @@ pub(super) async fn run(registry: Weak<PeerRegistry>, offer: SnapshotOffer, urls
     };
     let Some(registry) = registry.upgrade() else { return };
     let Some(local) = registry.local().cloned() else { return };
-    let fetched = offer.clone();
-    let end = tenure_tasks::spawn_blocking("fetch-snapshot", move || local.snapshot_fetched(fetched, complete)).await;
+    let (fetched, received) = (offer.clone(), complete.then_some(received));
+    let end = tenure_tasks::spawn_blocking("fetch-snapshot", move || local.snapshot_fetched(fetched, received)).await;
+    *registry.copying.lock() = None;
     let end = end.unwrap_or(FetchEnd::GivenUp);
     stats.received_snapshots.end(end == FetchEnd::Complete);
     let url = urls.get(attempts as usize % urls.len().max(1)).cloned().unwrap_or_default();
@@ -273,7 +314,13 @@ async fn tell(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str, end: Fe
     source.ask(end as u64, "").await.map(drop)
 }
 
-pub(super) async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url: &str) -> Result<(), AttemptError> {
+/// Fetches what is missing. `received` gets the checksum of each file that is complete.
+pub(super) async fn attempt(
+    registry: &PeerRegistry,
+    offer: &SnapshotOffer,
+    url: &str,
+    received: &mut Checksums,
+) -> Result<(), AttemptError> {
     let own = AttemptError::write;
     let mut source = Source { grpc: ready(connect(&registry.config, url).await?).await?, registry, offer };
     tokio::fs::create_dir_all(&offer.path).await.map_err(own)?;
@@ -281,28 +328,32 @@ pub(super) async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url:
     let files = parse_list(next_chunk(&mut chunks).await?)?;
     let whole_bytes: u64 = files.iter().map(|(_, length)| length).sum();
     let mut rest_bytes = whole_bytes.saturating_sub(bytes_in(&offer.path));
+    *registry.copying.lock() = Some(Copying::begin(whole_bytes, rest_bytes));
 
     for (name, length) in &files {
+        if received.contains_key(name) {
+            continue;
+        }
         // Other work of the member uses the disk meanwhile.
         check_room(&offer.path, rest_bytes, registry.kept_free_bytes.load(Ordering::Relaxed))?;
 
-        let mut file = OpenOptions::new().create(true).append(true).open(offer.path.join(name)).await.map_err(own)?;
-        let mut have = file.metadata().await.map_err(own)?.len();
-        if have < *length {
-            rest_bytes = rest_bytes.saturating_sub(length - have);
-            let copied = copy_rest(&mut source, name, &mut file, &mut have, *length).await;
+        let mut file = ReceivedFile::open(&offer.path.join(name)).await.map_err(own)?;
+        if file.bytes < *length {
+            rest_bytes = rest_bytes.saturating_sub(length - file.bytes);
+            let copied = copy_rest(&mut source, name, &mut file, *length).await;
             // After an error too: the next attempt continues at the end of the file, so no write
             // may be under way then.
-            file.flush().await.map_err(own)?;
+            file.file.flush().await.map_err(own)?;
             copied?;
         }
-        let is_whole = have == *length && file.metadata().await.map_err(own)?.len() == *length;
+        let is_whole = file.bytes == *length && file.file.metadata().await.map_err(own)?.len() == *length;
         if !is_whole {
             // The file belongs to another snapshot, and is fetched again.
             tokio::fs::remove_file(offer.path.join(name)).await.map_err(own)?;
             return Err(AttemptError::CutOff("a file is longer than it is offered".to_owned()));
         }
-        file.sync_all().await.map_err(own)?;
+        file.file.sync_all().await.map_err(own)?;
+        received.insert(name.clone(), file.checksum);
     }
     // One sync of the directory covers the names of all its files.
     let Some(file) = files.first().map(|(name, _)| offer.path.join(name)) else { return Ok(()) };
@@ -310,20 +361,50 @@ pub(super) async fn attempt(registry: &PeerRegistry, offer: &SnapshotOffer, url:
     synced.unwrap_or_else(|error| Err(error.into())).map_err(own)
 }
 
-/// Appends the rest of a file, which has `have` bytes so far and `length` in the end.
+/// A file, as far as it has arrived.
+struct ReceivedFile {
+    file: File,
+    bytes: u64,
+    checksum: u32,
+}
+
+impl ReceivedFile {
+    /// Creates the file, or reads what an earlier attempt has left.
+    async fn open(path: &Path) -> io::Result<Self> {
+        let file = OpenOptions::new().create(true).read(true).append(true).open(path).await?;
+        let mut received = ReceivedFile { file, bytes: 0, checksum: 0 };
+        let mut buffer = vec![0; CHUNK_BYTES];
+        loop {
+            match received.file.read(&mut buffer).await? {
+                0 => return Ok(received),
+                count => received.count(&buffer[..count]),
+            }
+        }
+    }
+
+    fn count(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
+    }
+}
+
+/// Appends the rest of a file, which has `length` bytes in the end.
 async fn copy_rest(
     source: &mut Source<'_>,
     name: &str,
-    file: &mut File,
-    have: &mut u64,
+    file: &mut ReceivedFile,
     length: u64,
 ) -> Result<(), AttemptError> {
-    let mut chunks = source.ask(*have, name).await?;
-    let written = Arc::new(file.try_clone().await.map_err(AttemptError::write)?.into_std().await);
-    while *have < length {
+    let mut chunks = source.ask(file.bytes, name).await?;
+    let written = Arc::new(file.file.try_clone().await.map_err(AttemptError::write)?.into_std().await);
+    while file.bytes < length {
         let bytes = next_chunk(&mut chunks).await?;
-        file.write_all(&bytes).await.map_err(AttemptError::write)?;
-        *have += bytes.len() as u64;
+        file.file.write_all(&bytes).await.map_err(AttemptError::write)?;
+        file.count(&bytes);
+        if let Some(copying) = &mut *source.registry.copying.lock() {
+            copying.count(bytes.len() as u64);
+        }
+
         let file = Arc::clone(&written);
         let _ = tenure_tasks::spawn_blocking("fetch-snapshot", move || tenure_system::begin_writeback(&file)).await;
     }
@@ -382,11 +463,17 @@ mod tests {
         let path = dir.path().join("out");
         std::fs::create_dir(&path).unwrap();
         std::fs::write(path.join("file"), bytes).unwrap();
-        let file = File::open(path.join("file")).await.unwrap();
-        let snapshot = OutgoingSnapshot { at: Position { index: 7, term: 1 }, conf: Conf::default(), path, bytes: 0 };
+        let snapshot = OutgoingSnapshot {
+            at: Position { index: 7, term: 1 },
+            conf: Conf::default(),
+            path,
+            checksums: Default::default(),
+        };
+
+        let file = SentFile::open(Arc::new(snapshot), "file", 0).await.unwrap();
 
         let began = Instant::now();
-        let mut sent = Box::pin(chunks(file, Arc::new(snapshot), bytes_per_second));
+        let mut sent = Box::pin(chunks(file, bytes_per_second));
         let mut received = Vec::new();
         while let Some(chunk) = sent.next().await {
             received.extend(unchunk(chunk.unwrap()).unwrap());
@@ -405,6 +492,22 @@ mod tests {
             let bytes: Vec<u8> = (0..half_chunks * CHUNK_BYTES / 2).map(|at| (at / 1_000) as u8).collect();
             let most = Duration::from_secs_f64(1.1 * bytes.len() as f64 / bytes_per_second as f64);
             assert!(time_to_send(&bytes, bytes_per_second).await < most, "{bytes_per_second}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_that_differs_from_its_record_is_never_sent_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, mut bytes) = (dir.path().join("out"), vec![7; 2 * CHUNK_BYTES]);
+        std::fs::create_dir(&path).unwrap();
+        let checksums = [("file".to_owned(), crc32c::crc32c(&bytes))].into();
+        let snapshot = Arc::new(OutgoingSnapshot { at: Position::default(), conf: Conf::default(), path, checksums });
+
+        for sent_well in [[true, true], [true, false]] {
+            std::fs::write(snapshot.path.join("file"), &bytes).unwrap();
+            let file = SentFile::open(Arc::clone(&snapshot), "file", 0).await.unwrap();
+            assert_eq!(chunks(file, u64::MAX).map(|chunk| chunk.is_ok()).collect::<Vec<_>>().await, sent_well);
+            bytes[5] ^= 1;
         }
     }
 

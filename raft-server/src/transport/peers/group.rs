@@ -14,7 +14,7 @@ use super::client::{CallError, PeerCaller};
 use super::config::{Calls, PeersConfig};
 use super::fetch;
 use super::registry::{Peer, PeerRegistry};
-use super::stats::PeerStats;
+use super::stats::{Copying, PeerStats};
 use super::stream::{PeerStream, probe};
 use crate::snapshot::SnapshotOffer;
 use crate::transport::directory::{Directory, MemberList};
@@ -40,6 +40,7 @@ impl Peers {
             announced: watch::Sender::default(),
             local: OnceLock::new(),
             calls: OnceLock::new(),
+            copying: Mutex::default(),
             fetching: Mutex::new(None),
             queue_bytes_max: AtomicUsize::new(super::registry::QUEUE_BYTES_MAX),
             kept_free_bytes: KEPT_FREE_BYTES.into(),
@@ -150,6 +151,7 @@ impl Peers {
             urls,
             queues,
             stats,
+            last_append: Mutex::default(),
             caller: PeerCaller::default(),
             tasks: Mutex::new(tasks),
         })
@@ -166,6 +168,12 @@ impl Peers {
     #[doc(hidden)]
     pub fn keep_free(&self, bytes: u64) {
         self.0.kept_free_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Internal. Returns how far the snapshot has come, while this member fetches one.
+    #[doc(hidden)]
+    pub fn copying(&self) -> Option<Copying> {
+        *self.0.copying.lock()
     }
 
     /// Returns the counters of each other member, by growing id.
@@ -224,6 +232,10 @@ impl Transport for PeerTransport {
 
     fn round_trip(&self, member_id: u64) -> Option<Duration> {
         *self.0.0.stats_of(member_id)?.shortest_round_trip.lock()
+    }
+
+    fn flow_to(&self, member_id: u64) -> u64 {
+        self.0.0.members.read().get(&member_id).map_or(0, |peer| peer.bulk().flow.ended_waits())
     }
 
     fn fetch(&mut self, offer: SnapshotOffer) {

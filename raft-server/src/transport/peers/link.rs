@@ -10,7 +10,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
@@ -28,6 +28,7 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 
 use super::config::{PeerTls, PeersConfig};
+use super::flow::{Flow, Silence, UNSENT_BYTES_MAX};
 use super::reason::{CLOSED, CertificateNotes, SPEAKS_TLS, TIMED_OUT, in_words};
 use crate::threads::shared_task::SharedTask;
 
@@ -58,6 +59,9 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for PeerExecutor {
 /// Largest frame of an answer. With HTTP/2's default a chunk of a snapshot takes 17 writes.
 const HTTP2_FRAME_BYTES_MAX: u32 = 512 << 10;
 
+/// HTTP/2's own time for the answer to a ping. The socket judges in its place, by [`Silence`].
+const NEVER: Duration = Duration::from_secs(365 * 24 * 3_600);
+
 /// First byte of the answer of a TLS server to a client without TLS. HTTP/2 begins with a zero.
 const TLS_ALERT: u8 = 21;
 
@@ -78,8 +82,13 @@ impl Link {
     ///
     /// # Errors
     /// The reason, in words.
-    pub(super) async fn open(config: &PeersConfig, url: &str, executor: PeerExecutor) -> Result<Link, String> {
-        let opened = tokio::time::timeout(config.timeout, Self::open_at_leisure(config, url, executor)).await;
+    pub(super) async fn open(
+        config: &PeersConfig,
+        url: &str,
+        executor: PeerExecutor,
+        flow: Arc<Flow>,
+    ) -> Result<Link, String> {
+        let opened = tokio::time::timeout(config.timeout, Self::open_at_leisure(config, url, executor, flow)).await;
         opened.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
     }
 
@@ -88,7 +97,12 @@ impl Link {
         self.requests.is_closed() || self.closed.has_changed().is_err()
     }
 
-    async fn open_at_leisure(config: &PeersConfig, url: &str, executor: PeerExecutor) -> Result<Link, String> {
+    async fn open_at_leisure(
+        config: &PeersConfig,
+        url: &str,
+        executor: PeerExecutor,
+        flow: Arc<Flow>,
+    ) -> Result<Link, String> {
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         let secure = ["https", "unixs"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
         let file = matches!(scheme, "unix" | "unixs").then(|| rest.strip_prefix("//").unwrap_or(rest));
@@ -113,15 +127,16 @@ impl Link {
         let end = Arc::<OnceLock<String>>::default();
         let socket = Socket {
             io: dial(file, host, port, tls).await?,
-            heard: None,
-            timeout: config.timeout,
+            has_heard: false,
+            silence: Silence::new(config.timeout),
+            flow,
             end: Arc::clone(&end),
             _open: open,
         };
         let (requests, connection) = http2::Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(config.timeout / 2)
-            .keep_alive_timeout(config.timeout)
+            .keep_alive_timeout(NEVER)
             .keep_alive_while_idle(true)
             .max_frame_size(HTTP2_FRAME_BYTES_MAX)
             .initial_stream_window_size(WINDOW_BYTES)
@@ -202,6 +217,8 @@ async fn dial(file: Option<&str>, host: &str, port: u16, tls: Option<&dyn PeerTl
         None => {
             let stream = TcpStream::connect((host, port)).await.map_err(|error| in_words(&error))?;
             stream.set_nodelay(true).map_err(|error| in_words(&error))?;
+            // Without the limit, only a slow link fares worse.
+            let _ = tenure_system::limit_unsent(&stream, UNSENT_BYTES_MAX);
             Box::new(stream)
         }
     };
@@ -224,10 +241,9 @@ async fn dial(file: Option<&str>, host: &str, port: u16, tls: Option<&dyn PeerTl
 /// The socket of a connection, dropped with it.
 struct Socket {
     io: Box<dyn Io>,
-    /// Time when the other end last sent something.
-    heard: Option<Instant>,
-    /// Silence after which the other end counts as gone.
-    timeout: Duration,
+    has_heard: bool,
+    silence: Silence,
+    flow: Arc<Flow>,
     end: Arc<OnceLock<String>>,
     /// Closed after `end` is set.
     _open: watch::Sender<()>,
@@ -239,19 +255,34 @@ impl Socket {
         done.inspect_err(|error| drop(self.end.set(in_words(error))))
     }
 
-    /// Records a failed write. The other end may have sent its reason before it closed the
-    /// connection.
-    fn written<T>(&mut self, context: &mut Context<'_>, done: io::Result<T>) -> io::Result<T> {
+    /// Waits for the socket, until the other end counts as gone.
+    fn wait<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        ready!(self.silence.poll_end(context));
+        let _ = self.end.set(TIMED_OUT.to_owned());
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    /// Records how a write has fared. If it has failed, the other end may have sent its reason
+    /// before it closed the connection.
+    fn written<T>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        let Poll::Ready(done) = done else {
+            self.flow.note_wait();
+            return self.wait(context);
+        };
+
         if done.is_err() {
             let _ = Pin::new(&mut *self).poll_read(context, &mut ReadBuf::new(&mut [0]));
+        } else if self.flow.note_write() {
+            self.silence.note_life();
         }
-        self.noted(done)
+        Poll::Ready(self.noted(done))
     }
 }
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        if self.heard.is_none_or(|heard| heard.elapsed() >= self.timeout) {
+        self.flow.note_end();
+        if !self.has_heard {
             let _ = self.end.set(TIMED_OUT.to_owned());
         }
     }
@@ -264,22 +295,23 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (before, has_room) = (buffer.filled().len(), buffer.remaining() > 0);
-        let read = ready!(Pin::new(&mut self.io).poll_read(context, buffer));
+        let Poll::Ready(read) = Pin::new(&mut self.io).poll_read(context, buffer) else { return self.wait(context) };
         self.noted(read)?;
         match buffer.filled().get(before) {
-            Some(&TLS_ALERT) if self.heard.is_none() => drop(self.end.set(SPEAKS_TLS.to_owned())),
+            Some(&TLS_ALERT) if !self.has_heard => drop(self.end.set(SPEAKS_TLS.to_owned())),
             None if has_room => drop(self.end.set(CLOSED.to_owned())),
             Some(_) | None => {}
         }
-        self.heard = Some(Instant::now());
+        self.has_heard = true;
+        self.silence.note_life();
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let done = ready!(Pin::new(&mut self.io).poll_write(context, bytes));
-        Poll::Ready(self.written(context, done))
+        let done = Pin::new(&mut self.io).poll_write(context, bytes);
+        self.written(context, done)
     }
 
     fn poll_write_vectored(
@@ -287,8 +319,8 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let done = ready!(Pin::new(&mut self.io).poll_write_vectored(context, buffers));
-        Poll::Ready(self.written(context, done))
+        let done = Pin::new(&mut self.io).poll_write_vectored(context, buffers);
+        self.written(context, done)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -296,8 +328,8 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let done = ready!(Pin::new(&mut self.io).poll_flush(context));
-        Poll::Ready(self.written(context, done))
+        let done = Pin::new(&mut self.io).poll_flush(context);
+        self.written(context, done)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -5,11 +5,11 @@
 //! Raft's thread gives its messages to [`PeerTransport`] (`group`), which queues them for their
 //! receivers (`registry`). Two streams of frames (`wire`) go to each other member, each on a
 //! connection of its own (`link`). One carries heartbeats, votes and read rounds, the other entries
-//! and commands, so a heartbeat never waits for a megabyte. One task for each stream connects,
-//! sends what is queued, and connects again after pauses that grow (`stream`). The sender of a
-//! small message writes it to the socket itself, if the connection is idle. The server at the other
-//! end gives the messages to its member (`server`), which sorts them in
-//! [`Handle::deliver_all`](crate::Handle::deliver_all).
+//! and commands, so a heartbeat never waits for a megabyte. Answers change to the first stream
+//! while the second is full (`flow`). One task for each stream connects, sends what is queued, and
+//! connects again after pauses that grow (`stream`). The sender of a small message writes it to the
+//! socket itself, if the connection is idle. The server at the other end gives the messages to its
+//! member (`server`), which sorts them in [`Handle::deliver_all`](crate::Handle::deliver_all).
 //!
 //! Two more kinds of requests exist: calls, whose meaning the layer above defines ([`Calls`]), and
 //! the transfer of snapshots (`fetch`).
@@ -34,6 +34,7 @@ mod client;
 mod codec;
 mod config;
 mod fetch;
+mod flow;
 mod group;
 mod link;
 mod log_once;
@@ -52,4 +53,4 @@ pub use self::group::{PeerTransport, Peers};
 pub use self::reason::CertificateNotes;
 pub use self::registry::{QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX};
 pub use self::server::{PeerListener, serve, serve_on};
-pub use self::stats::{PeerStats, SnapshotStats};
+pub use self::stats::{Copying, PeerStats, SnapshotStats};

@@ -14,8 +14,10 @@ use tokio::task::AbortHandle;
 
 use super::client;
 use super::config::{Calls, PeersConfig};
-use super::stats::{PeerStats, heartbeats_late_after};
+use super::flow::Flow;
+use super::stats::{Copying, PeerStats, heartbeats_late_after};
 use crate::log::entry_bytes;
+use crate::position::Position;
 use crate::threads::shared_task::SharedTask;
 use crate::transport::directory::Directory;
 use crate::transport::{Local, PeerMessage};
@@ -47,6 +49,7 @@ pub(super) struct PeerRegistry {
     pub(super) local: OnceLock<Arc<dyn Local>>,
     pub(super) calls: OnceLock<Arc<dyn Calls>>,
     pub(super) fetching: Mutex<Option<AbortHandle>>,
+    pub(super) copying: Mutex<Option<Copying>>,
     /// [`QUEUE_BYTES_MAX`], or less in a member with little memory.
     pub(super) queue_bytes_max: AtomicUsize,
     /// Bytes of the disk that the fetch of a snapshot leaves free.
@@ -65,6 +68,10 @@ impl PeerRegistry {
         let mut turns = Vec::new();
         for message in messages {
             let Some(peer) = members.get(&message.to()) else { continue };
+            if peer.is_on_its_way(&message) {
+                continue;
+            }
+
             let queue = peer.queue_for(&message);
             if let Some(turn) = queue.connection.try_turn() {
                 turns.push((queue, turn));
@@ -107,6 +114,8 @@ pub(super) struct Peer {
     /// The first queue has heartbeats, votes and read rounds, the second everything else.
     pub(super) queues: [PeerQueue; 2],
     pub(super) stats: Arc<PeerStats>,
+    /// The term of the last message with entries, and the index before its entries.
+    pub(super) last_append: Mutex<Position>,
     /// Connection for calls, opened when one is needed, and again after it broke.
     pub(super) caller: client::PeerCaller,
     pub(super) tasks: Mutex<Vec<AbortHandle>>,
@@ -132,8 +141,28 @@ impl Peer {
         }
     }
 
+    pub(super) fn bulk(&self) -> &PeerQueue {
+        &self.queues[1]
+    }
+
+    /// An answer travels with the entries, because one frame for both is cheaper. But it does not
+    /// wait behind them for a full link.
     fn queue_for(&self, message: &PeerMessage) -> &PeerQueue {
-        &self.queues[usize::from(is_bulk(message))]
+        let overtakes = is_answer(message) && self.bulk().flow.is_waiting();
+        &self.queues[usize::from(is_bulk(message) && !overtakes)]
+    }
+
+    /// Returns whether a message repeats the entries for which the link is still full. Raft sends a
+    /// probe again at each heartbeat, which would fill a slow link for ever.
+    fn is_on_its_way(&self, message: &PeerMessage) -> bool {
+        let PeerMessage::Raft(append) = message else { return false };
+        if !is_append(message) || append.entries.is_empty() {
+            return false;
+        }
+
+        let after = Position { index: append.index, term: append.term };
+        let is_repeated = std::mem::replace(&mut *self.last_append.lock(), after) == after;
+        is_repeated && self.bulk().flow.is_waiting()
     }
 
     /// Queues a message. Returns whether there was capacity for it.
@@ -161,6 +190,7 @@ pub(super) struct PeerQueue {
     pub(super) bytes: Arc<AtomicUsize>,
     /// The futures of the connection, which empty this queue into the socket.
     pub(super) connection: Arc<SharedTask>,
+    pub(super) flow: Arc<Flow>,
 }
 
 /// Returns the leader's term, if the message is a heartbeat.
@@ -173,6 +203,14 @@ fn heartbeat_term(message: &PeerMessage) -> Option<u64> {
 
 fn is_append(message: &PeerMessage) -> bool {
     matches!(message, PeerMessage::Raft(message) if message.get_msg_type() == MessageType::MsgAppend)
+}
+
+fn is_answer(message: &PeerMessage) -> bool {
+    match message {
+        PeerMessage::Raft(message) => message.get_msg_type() == MessageType::MsgAppendResponse,
+        PeerMessage::Forwarded(_) => true,
+        PeerMessage::Forward(_) => false,
+    }
 }
 
 pub(super) fn is_bulk(message: &PeerMessage) -> bool {

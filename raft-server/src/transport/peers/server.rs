@@ -372,7 +372,7 @@ impl ServerStreamingService<Bytes> for PeerService {
             let local = registry.local().ok_or_else(|| Status::unavailable("the member is starting"))?;
             let rate = registry.config.snapshot_bytes_per_second;
             let stats = registry.stats_of(from).unwrap_or_default();
-            fetch::send(&**local, request.into_inner(), rate, &stats.sent_snapshots).await.map(Response::new)
+            fetch::send(local, request.into_inner(), rate, &stats.sent_snapshots).await.map(Response::new)
         })
     }
 }

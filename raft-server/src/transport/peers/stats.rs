@@ -171,6 +171,34 @@ impl SnapshotStats {
     }
 }
 
+/// Internal. How far the snapshot has come that this member fetches.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Copying {
+    pub whole_bytes: u64,
+    pub rest_bytes: u64,
+    /// When this attempt began, and what it has fetched.
+    began: Instant,
+    fetched_bytes: u64,
+}
+
+impl Copying {
+    pub(super) fn begin(whole_bytes: u64, rest_bytes: u64) -> Self {
+        Copying { whole_bytes, rest_bytes, began: Instant::now(), fetched_bytes: 0 }
+    }
+
+    pub(super) fn count(&mut self, bytes: u64) {
+        self.fetched_bytes += bytes;
+        self.rest_bytes = self.rest_bytes.saturating_sub(bytes);
+    }
+
+    /// Returns the time that the rest takes at the rate so far. `None`: nothing has arrived.
+    pub fn time_left(&self) -> Option<Duration> {
+        let seconds_per_byte = self.began.elapsed().as_secs_f64() / self.fetched_bytes as f64;
+        Duration::try_from_secs_f64(seconds_per_byte * self.rest_bytes as f64).ok()
+    }
+}
+
 /// Returns the interval after which a heartbeat is late. `timeout`: time for an election. etcd
 /// takes two heartbeat intervals. An election takes at least five of them, so this is never less.
 pub(super) fn heartbeats_late_after(timeout: Duration) -> Duration {

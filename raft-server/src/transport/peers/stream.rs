@@ -15,6 +15,7 @@ use tonic::{Code, Request};
 use super::client::{CALL, CallError, MEMBERS_HEADER, MESSAGES, connect_any, connect_on, named, ready, unary};
 use super::codec::RawCodec;
 use super::config::PeersConfig;
+use super::flow::Flow;
 use super::link::{Link, PeerExecutor};
 use super::reason::CLOSED;
 use super::refusal::PeerRefusal;
@@ -51,6 +52,7 @@ pub(super) struct PeerStream {
     /// Outlives each connection, whose request reads it.
     queue: Arc<Mutex<Frames>>,
     connection: Arc<SharedTask>,
+    flow: Arc<Flow>,
     stats: Arc<PeerStats>,
 }
 
@@ -65,6 +67,7 @@ impl PeerStream {
         let (sender, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let bytes = Arc::new(AtomicUsize::new(0));
         let connection = Arc::new(SharedTask::new(registry.runtime.clone()));
+        let flow = Arc::<Flow>::default();
 
         let stream = PeerStream {
             registry: Arc::downgrade(registry),
@@ -72,9 +75,10 @@ impl PeerStream {
             urls,
             queue: Arc::new(Mutex::new(Frames { messages, bytes: Arc::clone(&bytes), stats: Arc::clone(stats) })),
             connection: Arc::clone(&connection),
+            flow: Arc::clone(&flow),
             stats: Arc::clone(stats),
         };
-        (stream, PeerQueue { sender, bytes, connection })
+        (stream, PeerQueue { sender, bytes, connection, flow })
     }
 
     /// Connects and sends until the task is aborted.
@@ -147,7 +151,7 @@ impl PeerStream {
     /// Sends until the connection breaks, and returns the reason.
     async fn connected(&self, registry: &PeerRegistry, url: &str) -> CallError {
         let executor = PeerExecutor::Shared(Arc::downgrade(&self.connection));
-        let link = match connect_on(&registry.config, url, executor).await {
+        let link = match connect_on(&registry.config, url, executor, Arc::clone(&self.flow)).await {
             Ok(link) => link,
             Err(error) => return error,
         };

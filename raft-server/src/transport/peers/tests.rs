@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::MessageType;
-use tokio::io::{AsyncReadExt as _, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::fetch::{AttemptError, attempt};
@@ -55,7 +55,7 @@ impl Local for Ear {
         None
     }
 
-    fn snapshot_fetched(&self, _: SnapshotOffer, _: bool) -> crate::transport::FetchEnd {
+    fn snapshot_fetched(&self, _: SnapshotOffer, _: Option<crate::Checksums>) -> crate::transport::FetchEnd {
         crate::transport::FetchEnd::GivenUp
     }
 
@@ -132,6 +132,44 @@ async fn streams_come_through_once_the_way_is_free() {
     };
     let all_heard = tokio::time::timeout(PATIENCE, all_heard).await;
     assert!(all_heard.is_ok(), "never heard of {missing:?}");
+}
+
+/// Passes 2 MB a second onward, with small buffers, and all that comes back.
+async fn throttle(door: TcpListener, onward: std::net::SocketAddr) {
+    loop {
+        let (mut near_in, mut near_out) = door.accept().await.unwrap().0.into_split();
+        let (mut far_in, mut far_out) = TcpStream::connect(onward).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut far_in, &mut near_out).await });
+        tokio::spawn(async move {
+            let (mut buffer, mut turn) = (vec![0; 20_000], tokio::time::interval(Duration::from_millis(10)));
+            while let Ok(count @ 1..) = near_in.read(&mut buffer).await
+                && far_out.write_all(&buffer[..count]).await.is_ok()
+            {
+                turn.tick().await;
+            }
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_that_needs_several_timeouts_for_a_burst_stays_connected() {
+    let (address, heard) = listening(&peers(RECEIVER)).await;
+    let door = TcpSocket::new_v4().unwrap();
+    door.set_recv_buffer_size(64 << 10).unwrap();
+    door.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let url = format!("http://{}", door.local_addr().unwrap());
+    tokio::spawn(throttle(door.listen(16).unwrap(), address.trim_start_matches("http://").parse().unwrap()));
+
+    let sender = start(PeersConfig { timeout: Duration::from_secs(2), ..config(1) });
+    sender.set_members(&[(RECEIVER, vec![url])]);
+    let (_, stats) = sender.stats().remove(0);
+    until(|| stats.connected_for().is_some()).await;
+
+    let megabyte = Bytes::from(vec![0; 1 << 20]);
+    sender.transport().send((0..12).map(|_| append(&megabyte)).collect());
+    until(|| heard.len() == 12 || stats.disconnections() > 0).await;
+    assert_eq!(stats.disconnections(), 0);
+    assert!(sender.transport().flow_to(RECEIVER) > 0);
 }
 
 fn message(from: u64, to: u64, msg_type: MessageType) -> PeerMessage {
@@ -326,7 +364,7 @@ impl Local for Crowding {
         Some(Arc::clone(&self.snapshot))
     }
 
-    fn snapshot_fetched(&self, _: SnapshotOffer, _: bool) -> crate::transport::FetchEnd {
+    fn snapshot_fetched(&self, _: SnapshotOffer, _: Option<crate::Checksums>) -> crate::transport::FetchEnd {
         crate::transport::FetchEnd::GivenUp
     }
 
@@ -348,7 +386,7 @@ async fn a_fetch_checks_the_room_before_each_file() {
 
     let (sender, receiver) = (peers(1), peers(RECEIVER));
     let at = Position { index: 7, term: 1 };
-    let snapshot = Arc::new(OutgoingSnapshot { at, conf: Conf::default(), path, bytes: 3_000 });
+    let snapshot = Arc::new(OutgoingSnapshot { at, conf: Conf::default(), path, checksums: Default::default() });
     sender.attach_local(Arc::new(Crowding { snapshot, receiver: receiver.clone(), requests: 0.into() }));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -356,13 +394,13 @@ async fn a_fetch_checks_the_room_before_each_file() {
 
     let offer = SnapshotOffer { from: 1, at, path: dir.path().join("in") };
     receiver.keep_free(0);
-    let error = attempt(&receiver.0, &offer, &url).await.unwrap_err();
+    let error = attempt(&receiver.0, &offer, &url, &mut Default::default()).await.unwrap_err();
     let AttemptError::NoRoom { free_bytes, .. } = error else { panic!("{error}") };
     let lacking_bytes = 2_000 + EXABYTE - free_bytes;
     assert!(error.to_string().starts_with(&format!("the disk has no room: it lacks {lacking_bytes} bytes")), "{error}");
     assert_eq!(crate::snapshot::bytes_in(&offer.path), 1_000, "one file");
 
     receiver.keep_free(0);
-    attempt(&receiver.0, &offer, &url).await.unwrap();
+    attempt(&receiver.0, &offer, &url, &mut Default::default()).await.unwrap();
     assert_eq!(crate::snapshot::bytes_in(&offer.path), 3_000);
 }
