@@ -69,6 +69,15 @@ impl RulesPoll {
         self.answers.iter().find(|(_, answer)| answer.rules_newest < number).map(|(member, _)| member)
     }
 
+    /// Counts the silent ones among these members as knowing the newest rules.
+    pub(crate) fn excuse(&mut self, ids: &[u64]) {
+        for (member, answer) in &mut self.answers {
+            if answer.rules_newest == 0 && ids.contains(&member.id) {
+                answer.rules_newest = Rules::NEWEST.number();
+            }
+        }
+    }
+
     fn known(&self) -> u32 {
         self.answers.iter().map(|(_, answer)| answer.rules_newest).fold(Rules::NEWEST.number(), u32::min)
     }
@@ -288,7 +297,7 @@ impl Inner {
             let mib = answer.leftover_blob_bytes.div_ceil(1 << 20);
             return Err(Status::failed_precondition(format!(
                 "{name} is still rewriting {mib} MiB of large values for the older release: repeat the command in \
-                 a minute. If that number does not fall, the member's log says why"
+                 a minute. That number may fall only near the end. If anything hinders the member, its log says so"
             )));
         }
         if answer.has_newer_backup {

@@ -5,6 +5,10 @@
 //! of them know. A member that does not answer holds this up: it may run any release, and would
 //! stop at a rule that it does not know.
 //!
+//! A new cell waits only briefly for a founder that has never started, as while its zone is down.
+//! Without a raise the cell could not even be restored into. That founder has no data yet, so an
+//! older release there only refuses to start.
+//!
 //! The command names the members that were asked, so that a member added in the meantime is asked
 //! first. It is proposed in the leader's own term or not at all.
 //!
@@ -16,7 +20,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tenure_storage::{Refusal, Rules, TenantId};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cell::Cell;
 use crate::error::CellError;
@@ -32,6 +36,10 @@ const SAY_PERIOD: Duration = Duration::from_secs(60);
 /// Time for which a member that hangs delays [`Cell::expect_timeline`].
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time from a new cell's start for which it waits for its founders, and time between two looks.
+const FOUNDERS_PATIENCE: Duration = Duration::from_secs(5);
+const FOUNDERS_LOOK: Duration = Duration::from_millis(50);
+
 impl Cell {
     /// Waits for the first timeline of a new or upgraded cell, unless a member holds that up. So
     /// whoever finds no timeline afterwards knows that asking again is of no use.
@@ -40,7 +48,14 @@ impl Cell {
             return;
         }
 
-        let ids: Vec<u64> = self.membership().members.iter().map(|member| member.id).collect();
+        let deadline = Instant::now() + FOUNDERS_PATIENCE;
+        while self.0.waits_for_founders() && !self.0.absent_founders().is_empty() && Instant::now() < deadline {
+            sleep(FOUNDERS_LOOK).await;
+        }
+
+        let mut ids: Vec<u64> = self.membership().members.iter().map(|member| member.id).collect();
+        let absent = self.0.absent_founders();
+        ids.retain(|id| !absent.contains(id));
         let knows = |id: u64| async move {
             let known = self.0.ask_rules(id).await.rules_newest.min(Rules::NEWEST.number());
             if Rules::of_number(known).is_some_and(Rules::have_timelines) { Ok(()) } else { Err(()) }
@@ -54,6 +69,22 @@ impl Cell {
             }
             let _ = self.know_timeline().await;
         }
+    }
+}
+
+impl Inner {
+    /// Returns the members of a new cell that have never started.
+    fn absent_founders(&self) -> Vec<u64> {
+        if self.store.rules() != Rules::FIRST {
+            return Vec::new();
+        }
+
+        let membership = self.store.membership();
+        membership.members.iter().filter(|member| member.name.is_empty()).map(|member| member.id).collect()
+    }
+
+    fn waits_for_founders(&self) -> bool {
+        self.retention.set_up_at.get().is_none_or(|at| at.elapsed() < FOUNDERS_PATIENCE)
     }
 }
 
@@ -111,7 +142,10 @@ async fn attempt(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError>
 }
 
 async fn raise_to_known(cell: &Arc<Inner>, term: u64) -> Result<Option<u64>, CellError> {
-    let poll = cell.poll_rules().await?;
+    let mut poll = cell.poll_rules().await?;
+    if !cell.waits_for_founders() {
+        poll.excuse(&cell.absent_founders());
+    }
     if poll.is_held() {
         return Ok(None);
     }
