@@ -114,3 +114,18 @@ tests:
       - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
         eval_time: 45m
         exp_samples: []
+  - name: one member has purged its disk lately, and one has not
+    interval: 1m
+    input_series:
+      - series: tenure_data_purged_timestamp_seconds{job="tenure",instance="m1"}
+        values: 0+0x3300
+      - series: tenure_data_purged_timestamp_seconds{job="tenure",instance="m2"}
+        values: 0+0x1200 72000+0x1200 144000+0x900
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="TenureDataNotPurged"})
+        eval_time: 53h
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="TenureDataNotPurged"})
+        eval_time: 55h
+        exp_samples:
+          - {labels: '{instance="m1"}', value: 1}
