@@ -6,8 +6,8 @@
 //! stop at a rule that it does not know.
 //!
 //! A new cell waits only briefly for a founder that has never started, as while its zone is down.
-//! Without a raise the cell could not even be restored into. That founder has no data yet, so an
-//! older release there only refuses to start.
+//! Without a raise the cell could not even be restored into. That founder has no data yet. If it
+//! later starts with an older release, it stops at the raise and loses nothing.
 //!
 //! The command names the members that were asked, so that a member added in the meantime is asked
 //! first. It is proposed in the leader's own term or not at all.

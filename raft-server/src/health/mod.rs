@@ -5,8 +5,8 @@
 //! carries out what it answers (`node/health.rs`).
 //!
 //! Work *stands still* while some is due and none gets done. Work that advances is healthy, however
-//! far behind it is, so overload alone changes nothing. Bytes that cross a full link count as work
-//! done, because one entry may take seconds there. A standstill has two consequences:
+//! far behind it is, so overload alone changes nothing. Work gets more time while its bytes cross a
+//! full link, because one entry may take seconds there. A standstill has two consequences:
 //!
 //! - A leader hands over, if other members could do better ([`Health::hand_over`]).
 //! - A member reports a [`Stall`], so that its clients go elsewhere ([`Health::stall`]).
@@ -30,6 +30,10 @@ use crate::status::Stall;
 /// Election timeouts after which a leader whose work stands still hands over. Even if that needs an
 /// election, the others serve again before [`STALL_TIMEOUTS`] have passed.
 const HAND_OVER_TIMEOUTS: usize = 2;
+
+/// Further election timeouts for work whose bytes cross a full link. With more, a leader whose own
+/// link is sick would not be replaced within [`STALL_TIMEOUTS`].
+const SENDING_TIMEOUTS: usize = 2;
 
 /// Election timeouts after which a member reports a stall. A leader that had to step down does not
 /// stand for election for as long.
@@ -143,6 +147,11 @@ impl Health {
     /// Returns whether a full link has delivered since the tick before.
     pub(crate) fn is_sending(&self) -> bool {
         self.is_sending
+    }
+
+    /// Returns the ticks that the link excuses of a standstill, as of this tick.
+    pub(crate) fn excused_ticks(&self) -> usize {
+        if self.is_sending { SENDING_TIMEOUTS * self.timeout_ticks } else { 0 }
     }
 
     /// Returns whether a standstill is so long that a vote on that disk could miss its election.

@@ -45,7 +45,7 @@ mod tests;
 
 pub use self::engine::EngineLog;
 pub use self::memory::MemoryLog;
-pub(crate) use self::spill::SpillingLog;
+pub(crate) use self::spill::{FILE_BYTES_MAX as SPILL_FILE_BYTES_MAX, SpillingLog};
 pub(crate) use self::store::entry_bytes;
 pub use self::store::{Appended, BOOTSTRAP_INDEX, LogStore, LogWrite, Recovered};
 pub(crate) use self::tail::{Log, RaftStorage, unless_given_up};

@@ -26,7 +26,7 @@ use crate::position::{Conf, Position};
 
 /// Entries that are read and written together, and the size of a file at most.
 const BLOCK_BYTES: u64 = 256 << 10;
-const FILE_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes that the thread reads ahead of a member that catches up. Raft may ask for more only at its
 /// next heartbeat.
@@ -51,6 +51,10 @@ struct Spill {
     wanted_index: AtomicU64,
     /// The thread reads ahead from this index. 0: nobody waits.
     awaited_index: AtomicU64,
+    /// The index from which the thread has last read ahead, with or without success.
+    fetched_index: AtomicU64,
+    /// Locked while the thread works, and may have an unfinished file.
+    working: Mutex<()>,
     /// Files that the thread has yet to remove.
     unneeded: Mutex<Vec<Arc<SpillFile>>>,
 }
@@ -82,6 +86,8 @@ impl SpillingLog {
             truncating: Mutex::new(()),
             wanted_index: AtomicU64::new(0),
             awaited_index: AtomicU64::new(0),
+            fetched_index: AtomicU64::new(0),
+            working: Mutex::new(()),
             unneeded: Mutex::default(),
         });
 
@@ -132,6 +138,7 @@ impl Spill {
 
     /// Does what is asked, one block at a time, so that a reader waits for no whole file.
     fn work(&self, asked: &Receiver<()>) -> Result<(), Fault> {
+        let _working = self.working.lock();
         let mut writer: Option<SpillWriter> = None;
         while asked.try_recv() != Err(TryRecvError::Disconnected) {
             self.remove_unneeded();
@@ -198,6 +205,7 @@ impl Spill {
             // The read that follows meets the same error, and reports it.
             left_bytes -= file.read_ahead(index, left_bytes).unwrap_or(left_bytes);
         }
+        self.fetched_index.store(index, Ordering::Relaxed);
     }
 }
 
@@ -254,7 +262,7 @@ impl LogStore for SpillingLog {
 
     fn purge(&self) -> Result<bool, Fault> {
         let has_spilled = !self.spill.files.read().spilled.is_empty();
-        if has_spilled || !self.spill.unneeded.lock().is_empty() {
+        if has_spilled || self.spill.working.is_locked() || !self.spill.unneeded.lock().is_empty() {
             return Ok(false);
         }
         self.spill.store.purge()
@@ -267,9 +275,14 @@ impl LogStore for SpillingLog {
 
     fn is_at_hand(&self, index: u64, bytes: u64) -> bool {
         let Some(file) = self.spill.files.read().from(index).next().cloned() else { return true };
+        let was_fetched = self.spill.fetched_index.load(Ordering::Relaxed) == index;
         self.spill.awaited_index.store(index, Ordering::Relaxed);
         self.ask();
-        file.is_cached(index, bytes)
+        was_fetched || file.is_cached(index, bytes)
+    }
+
+    fn spilled_term(&self, index: u64) -> Option<u64> {
+        self.spill.files.read().from(index).next()?.term_at(index)
     }
 }
 
@@ -278,7 +291,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::log::MemoryLog;
+    use crate::log::{Log, MemoryLog};
 
     fn entry(index: u64) -> Entry {
         let data = vec![index as u8; (index as usize * 7_919) % 90_000];
@@ -329,6 +342,19 @@ mod tests {
             wait_until(|| log.spill.store.recover().unwrap().truncated == at(spilled.max(truncated)));
             prop_assert!(read(&log, truncated + 1, 151) == (truncated + 1..151).map(entry).collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn a_lost_file_costs_a_snapshot_and_no_member() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(log_through(50, dir.path()));
+        let log = Log::new(store.clone(), store.recover().unwrap(), 0, 1);
+        log.spill_through(40);
+        wait_until(|| store.spill.store.recover().unwrap().truncated == at(40));
+        std::fs::remove_file(dir.path().join("log-2")).unwrap();
+
+        assert!((2..=50).all(|index| log.term_at(index).unwrap() == Some(at(index).term)));
+        assert_eq!((log.whole_after(), log.entries_between(5, 51, 0).unwrap(), log.whole_after()), (1, None, 40));
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub(super) struct SpillFile {
     first_index: u64,
     last: Position,
     blocks: Vec<Block>,
+    /// The first entry of each term. Raft asks for terms often, and must not wait for the disk.
+    terms: Vec<Position>,
 }
 
 /// A file that is being written. Dropping it removes the file.
@@ -46,7 +48,10 @@ impl SpillWriter {
         let path = dir.join(format!("log-{first_index}"));
         let output = File::create(&path)?;
         let last = Position { index: first_index - 1, term: 0 };
-        Ok(SpillWriter { output, file: Some(SpillFile { path, first_index, last, blocks: Vec::new() }) })
+        Ok(SpillWriter {
+            output,
+            file: Some(SpillFile { path, first_index, last, blocks: Vec::new(), terms: Vec::new() }),
+        })
     }
 
     /// Writes the next entries as one block.
@@ -67,6 +72,8 @@ impl SpillWriter {
 
         let offset = file.bytes();
         file.blocks.push(Block { first_index: first.index, offset, end: offset + block.len() as u64 });
+        file.terms.extend(entries.iter().map(|entry| Position { index: entry.index, term: entry.term }));
+        file.terms.dedup_by_key(|first| first.term);
         file.last = Position { index: last.index, term: last.term };
         Ok(())
     }
@@ -84,7 +91,9 @@ impl SpillWriter {
     }
 
     pub(super) fn finish(mut self) -> SpillFile {
-        self.file.take().expect("only this call takes the file")
+        let mut file = self.file.take().expect("only this call takes the file");
+        file.terms.shrink_to_fit();
+        file
     }
 }
 
@@ -107,6 +116,10 @@ impl SpillFile {
 
     pub(super) fn bytes(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.end)
+    }
+
+    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+        self.terms.iter().rev().find(|first| first.index <= index).map(|first| first.term)
     }
 
     /// Returns entries from `low` on, as [`LogStore::entries`](super::LogStore::entries) does. They

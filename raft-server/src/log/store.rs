@@ -156,6 +156,12 @@ pub trait LogStore: Send + Sync + 'static {
     fn is_at_hand(&self, _index: u64, _bytes: u64) -> bool {
         true
     }
+
+    /// Internal. Returns the term of a spilled entry, from memory. `None`: it is not spilled.
+    #[doc(hidden)]
+    fn spilled_term(&self, _index: u64) -> Option<u64> {
+        None
+    }
 }
 
 /// Returns the hard state of a log that begins after a snapshot. No vote is forgotten, and

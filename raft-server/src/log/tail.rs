@@ -28,6 +28,8 @@ struct Tail {
     truncated: Position,
     /// The entries through this index stay only for other members.
     spilled_index: u64,
+    /// A spilled entry up to this index could not be read.
+    unreadable_index: u64,
     /// Contiguous, up to `last_index`. May begin after `truncated.index + 1`; the entries in
     /// between are on disk only.
     entries: VecDeque<Entry>,
@@ -90,6 +92,7 @@ impl Log {
         let tail = Tail {
             truncated,
             spilled_index: 0,
+            unreadable_index: 0,
             entries,
             entries_bytes,
             last_index,
@@ -166,7 +169,7 @@ impl Log {
     pub(crate) fn entries_between(&self, low: u64, high: u64, bytes_max: u64) -> Result<Option<Vec<Entry>>, Fault> {
         let from_disk_until = {
             let tail = self.tail.lock();
-            if low <= tail.truncated.index {
+            if low <= tail.truncated.index.max(tail.unreadable_index) {
                 return Ok(None);
             }
             assert!(low < high && high <= tail.last_index + 1, "entries {low}..{high} of ..={}", tail.last_index);
@@ -178,7 +181,25 @@ impl Log {
         };
         // Ends where the tail begins. The caller asks again for the rest, as it must for
         // `bytes_max`.
-        self.store.entries(low, from_disk_until, bytes_max).map(Some)
+        self.store.entries(low, from_disk_until, bytes_max).map(Some).or_else(|fault| self.give_up_spilled(low, fault))
+    }
+
+    /// This member does not need a spilled entry, so it goes on without one that cannot be read.
+    fn give_up_spilled(&self, index: u64, fault: Fault) -> Result<Option<Vec<Entry>>, Fault> {
+        let mut tail = self.tail.lock();
+        if index > tail.spilled_index {
+            return Err(fault);
+        }
+
+        tracing::warn!(%fault, "read old entries of the raft log; the member that lags gets a snapshot");
+        tail.unreadable_index = tail.spilled_index;
+        Ok(None)
+    }
+
+    /// Returns the index after which all entries can be sent.
+    pub(crate) fn whole_after(&self) -> u64 {
+        let tail = self.tail.lock();
+        tail.truncated.index.max(tail.unreadable_index)
     }
 
     /// Reads the entries up to this durable one from the disk, which checks them. Spilled entries
@@ -202,11 +223,6 @@ impl Log {
             tail.spilled_index = tail.spilled_index.max(index);
             self.store.spill(index);
         }
-    }
-
-    pub(crate) fn has_spilled(&self) -> bool {
-        let tail = self.tail.lock();
-        tail.spilled_index > tail.truncated.index
     }
 
     /// Hides the entries up to `through`. The caller has [`LogStore::truncate`] called afterwards.
@@ -235,6 +251,7 @@ impl Log {
         *tail = Tail {
             truncated: at,
             spilled_index: 0,
+            unreadable_index: 0,
             entries: VecDeque::new(),
             entries_bytes: 0,
             last_index: at.index,
@@ -274,6 +291,9 @@ impl Log {
             if let Some(entry) = tail.cached(index) {
                 return Ok(Some(entry.term));
             }
+        }
+        if let Some(term) = self.store.spilled_term(index) {
+            return Ok(Some(term));
         }
         let entries = self.store.entries(index, index + 1, 0)?;
         Ok(entries.first().map(|entry| entry.term))
@@ -389,7 +409,7 @@ impl raft::Storage for RaftStorage {
 
     /// Returns a snapshot after which the log has all entries. If there is none, one is made.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let index_min = request_index.max(self.0.truncated().index);
+        let index_min = request_index.max(self.0.whole_after());
         self.0.outgoing.get(index_min, to).ok_or(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }

@@ -49,7 +49,7 @@ impl<R: Send + 'static> Node<R> {
 
     fn measure_work(&mut self, applied_index: u64, confirmed_rounds: u64, read_point: u64) {
         let is_leader = self.is_leader();
-        let is_sending = self.health.is_sending();
+        let excused_ticks = self.health.excused_ticks();
         let is_unfit = self.append_paused() || self.lacks_entries() || self.lags_in_applying();
         let reads_freely = self.shared.status.reads_freely.load(Ordering::Acquire);
         let raft = &self.raw.raft;
@@ -59,10 +59,11 @@ impl<R: Send + 'static> Node<R> {
         let health = &mut self.health;
         health.log.on_tick(Work { done: log.persisted, due: log.last_index() });
         health.apply.on_tick(Work { done: applied_index, due: log.committed.min(log.persisted) });
-        health.commit.on_tick(only_if(is_leader && !is_sending, Work { done: log.committed, due: log.last_index() }));
+        let proposed = Work { done: log.committed, due: log.last_index() };
+        health.commit.on_tick_excusing(only_if(is_leader, proposed), excused_ticks);
         health.receive.on_tick(only_if(!is_leader, Work { done: log.committed, due: read_point }));
         let forwarded = Work { done: self.sending.acknowledged, due: self.sending.next };
-        health.forward.on_tick(only_if(is_forwarding && !is_sending, forwarded));
+        health.forward.on_tick_excusing(only_if(is_forwarding, forwarded), excused_ticks);
         health.confirm.on_tick(only_if(!reads_freely, Work { done: confirmed_rounds, due: u64::MAX }));
         health.on_tick(raft.term, is_leader, is_unfit);
     }

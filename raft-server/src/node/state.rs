@@ -89,6 +89,8 @@ pub(crate) struct Laggards {
     pub(super) needed_after: u64,
     /// The same when this member was elected. It stands for members that have not answered since.
     pub(super) at_election: u64,
+    /// The last truncation has left entries for them.
+    pub(super) hold_log: bool,
     pub(super) ticks: usize,
 }
 

@@ -16,17 +16,21 @@ use tenure_storage::Fault;
 
 use super::state::Node;
 use crate::config::Config;
+use crate::log::SPILL_FILE_BYTES_MAX;
 
 impl<R: Send + 'static> Node<R> {
     /// Removes from the log what the state has durably, and spills what other members still need.
     pub(super) fn on_durable(&mut self) -> Result<(), Fault> {
         self.truncate()?;
-        self.log.spill_through(self.unneeded_here());
+        // The disk has a file's entries twice for a moment.
+        if self.shared.spilled_bytes_max.load(Ordering::Relaxed) >= SPILL_FILE_BYTES_MAX {
+            self.log.spill_through(self.unneeded_here());
+        }
         Ok(())
     }
 
-    /// Notes what the members need, and truncates spilled entries that none needs any more. A quiet
-    /// cell has no flush that would do so.
+    /// Notes what the members need, and truncates entries that none needs any more. A quiet cell has
+    /// no flush that would do so.
     pub(super) fn follow_laggards(&mut self) -> Result<(), Fault> {
         if self.is_leader() {
             let matched = self.raw.raft.prs().iter().map(|(_, progress)| progress.matched);
@@ -35,7 +39,7 @@ impl<R: Send + 'static> Node<R> {
         }
 
         self.laggards.ticks += 1;
-        if self.laggards.ticks.is_multiple_of(self.config.election_timeout_ticks) && self.log.has_spilled() {
+        if self.laggards.ticks.is_multiple_of(self.config.election_timeout_ticks) && self.laggards.hold_log {
             self.truncate()?;
         }
         Ok(())
@@ -49,6 +53,7 @@ impl<R: Send + 'static> Node<R> {
 
     fn truncate(&mut self) -> Result<(), Fault> {
         if self.snapshots.making || self.snapshots.installing.is_some() {
+            self.laggards.hold_log = true;
             return Ok(());
         }
 
@@ -59,6 +64,7 @@ impl<R: Send + 'static> Node<R> {
         let needed_after = self.first_worthwhile(of_members.into_iter().chain(of_copy));
 
         let through = self.unneeded_here().min(needed_after.unwrap_or(u64::MAX));
+        self.laggards.hold_log = through < self.unneeded_here();
         if through > self.log.truncated().index {
             self.writes.push_truncate(self.log.hide_through(through)?);
         }
@@ -80,10 +86,10 @@ impl<R: Send + 'static> Node<R> {
 
     /// Returns the lowest of these indexes after which the log is whole, and worth keeping.
     fn first_worthwhile(&self, indexes: impl Iterator<Item = u64>) -> Option<u64> {
-        let truncated = self.log.truncated().index;
+        let whole_after = self.log.whole_after();
         let own_bytes = self.log.bytes_after(self.unneeded_here());
         let bytes_max = own_bytes.saturating_add(self.shared.spilled_bytes_max.load(Ordering::Relaxed));
-        indexes.filter(|index| *index >= truncated && self.log.bytes_after(*index) <= bytes_max).min()
+        indexes.filter(|index| *index >= whole_after && self.log.bytes_after(*index) <= bytes_max).min()
     }
 
     /// Truncates the log through this index, or not at all. Keeps nothing for members that lag.

@@ -32,6 +32,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::{Stream, StreamExt as _};
 use http::uri::PathAndQuery;
+use rustix::io::Errno;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::time::Instant;
@@ -150,6 +151,11 @@ pub(super) async fn send(
 
     let (local, at) = (Arc::clone(local), snapshot.at);
     let doubt = move |error: io::Error| {
+        // Those say nothing about the file, and the receiver goes on where it was.
+        if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::INTR)) {
+            return failed(error);
+        }
+
         tracing::warn!(%error, "send a snapshot; this member verifies its files before it sends another");
         local.snapshot_refused(at);
         failed(error)

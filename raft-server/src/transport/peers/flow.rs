@@ -4,11 +4,14 @@
 //! ends only if the other end has acknowledged bytes. That shows a living link as an answer does,
 //! and it cannot queue behind megabytes.
 
+use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// A ping also waits behind no more than this.
@@ -32,21 +35,63 @@ impl Flow {
         self.ended_waits.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note_wait(&self) {
-        self.is_waiting.store(true, Ordering::Relaxed);
-    }
-
-    /// Notes a write that was taken. Returns whether it had waited.
-    pub(super) fn note_write(&self) -> bool {
-        let had_waited = self.is_waiting() && self.is_waiting.swap(false, Ordering::Relaxed);
-        if had_waited {
+    fn note<T>(&self, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        let had_waited = self.is_waiting.swap(written.is_pending(), Ordering::Relaxed);
+        if had_waited && matches!(written, Poll::Ready(Ok(_))) {
             self.ended_waits.fetch_add(1, Ordering::Relaxed);
         }
-        had_waited
+        written
+    }
+}
+
+/// A socket that notes its writes in a [`Flow`]. It lies below TLS, whose buffer also takes bytes
+/// for a dead link.
+pub(super) struct Metered<S> {
+    pub(super) socket: S,
+    pub(super) flow: Arc<Flow>,
+}
+
+impl<S> Drop for Metered<S> {
+    fn drop(&mut self) {
+        self.flow.is_waiting.store(false, Ordering::Relaxed);
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write(context, bytes);
+        self.flow.note(written)
     }
 
-    pub(super) fn note_end(&self) {
-        self.is_waiting.store(false, Ordering::Relaxed);
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write_vectored(context, buffers);
+        self.flow.note(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
     }
 }
 

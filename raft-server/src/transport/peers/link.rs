@@ -28,7 +28,7 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 
 use super::config::{PeerTls, PeersConfig};
-use super::flow::{Flow, Silence, UNSENT_BYTES_MAX};
+use super::flow::{Flow, Metered, Silence, UNSENT_BYTES_MAX};
 use super::reason::{CLOSED, CertificateNotes, SPEAKS_TLS, TIMED_OUT, in_words};
 use crate::threads::shared_task::SharedTask;
 
@@ -126,9 +126,10 @@ impl Link {
         let (open, closed) = watch::channel(());
         let end = Arc::<OnceLock<String>>::default();
         let socket = Socket {
-            io: dial(file, host, port, tls).await?,
+            io: dial(file, host, port, tls, Arc::clone(&flow)).await?,
             has_heard: false,
             silence: Silence::new(config.timeout),
+            ended_waits: flow.ended_waits(),
             flow,
             end: Arc::clone(&end),
             _open: open,
@@ -211,7 +212,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 ///
 /// # Errors
 /// The reason, in words.
-async fn dial(file: Option<&str>, host: &str, port: u16, tls: Option<&dyn PeerTls>) -> Result<Box<dyn Io>, String> {
+async fn dial(
+    file: Option<&str>,
+    host: &str,
+    port: u16,
+    tls: Option<&dyn PeerTls>,
+    flow: Arc<Flow>,
+) -> Result<Box<dyn Io>, String> {
     let stream: Box<dyn Io> = match file {
         Some(file) => Box::new(UnixStream::connect(file).await.map_err(|error| in_words(&error))?),
         None => {
@@ -219,7 +226,7 @@ async fn dial(file: Option<&str>, host: &str, port: u16, tls: Option<&dyn PeerTl
             stream.set_nodelay(true).map_err(|error| in_words(&error))?;
             // Without the limit, only a slow link fares worse.
             let _ = tenure_system::limit_unsent(&stream, UNSENT_BYTES_MAX);
-            Box::new(stream)
+            Box::new(Metered { socket: stream, flow })
         }
     };
     let Some(tls) = tls else { return Ok(stream) };
@@ -244,6 +251,8 @@ struct Socket {
     has_heard: bool,
     silence: Silence,
     flow: Arc<Flow>,
+    /// The flow's count when this socket last waited.
+    ended_waits: u64,
     end: Arc<OnceLock<String>>,
     /// Closed after `end` is set.
     _open: watch::Sender<()>,
@@ -257,6 +266,10 @@ impl Socket {
 
     /// Waits for the socket, until the other end counts as gone.
     fn wait<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if std::mem::replace(&mut self.ended_waits, self.flow.ended_waits()) != self.ended_waits {
+            self.silence.note_life();
+        }
+
         ready!(self.silence.poll_end(context));
         let _ = self.end.set(TIMED_OUT.to_owned());
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
@@ -265,15 +278,10 @@ impl Socket {
     /// Records how a write has fared. If it has failed, the other end may have sent its reason
     /// before it closed the connection.
     fn written<T>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        let Poll::Ready(done) = done else {
-            self.flow.note_wait();
-            return self.wait(context);
-        };
+        let Poll::Ready(done) = done else { return self.wait(context) };
 
         if done.is_err() {
             let _ = Pin::new(&mut *self).poll_read(context, &mut ReadBuf::new(&mut [0]));
-        } else if self.flow.note_write() {
-            self.silence.note_life();
         }
         Poll::Ready(self.noted(done))
     }
@@ -281,7 +289,6 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        self.flow.note_end();
         if !self.has_heard {
             let _ = self.end.set(TIMED_OUT.to_owned());
         }
