@@ -76,8 +76,8 @@ char* ErrorOf(const Status& status) {
 // The file system, as a database sees it.
 //
 // RocksDB asks for the sizes of the disk's requests at each open and at each compaction. It opens
-// the directory for that without O_CLOEXEC, so a child of the host could inherit the directory. The
-// sizes are not needed: no file is read directly, and the kernel limits a read-ahead by itself.
+// the directory for that without O_CLOEXEC, so a child of the host could inherit the directory.
+// Neither size is needed. A direct read asks by its own file, and `options.rs` sets the read-ahead.
 class DatabaseFiles : public FileSystemWrapper {
  public:
   using FileSystemWrapper::FileSystemWrapper;

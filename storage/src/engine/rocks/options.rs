@@ -23,6 +23,10 @@ pub(super) const BLOB_FILE_BYTES: u64 = 32 << 20;
 /// Bytes of a file that go to the disk together.
 const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
 
+/// Bytes that an engine compaction reads ahead. The kernel cuts more down to the disk's largest
+/// request, which has this size on cloud disks, and RocksDB would not notice.
+const READ_AHEAD_BYTES: usize = 256 << 10;
+
 /// Internal. For tests: engines that are opened from then on reach several levels with some MB.
 #[doc(hidden)]
 pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
@@ -102,6 +106,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Options {
     // Lets the kernel read ahead. A backup gets each value by its key, and would wait for the disk
     // once a block. The kernel does not read ahead of reads that do not follow each other.
     db.set_advise_random_on_open(false);
+    db.set_compaction_readahead_size(READ_AHEAD_BYTES);
     db
 }
 
