@@ -59,6 +59,8 @@ impl EtcdError {
         match self {
             EtcdError::Transport { .. }
             | EtcdError::Timeout { .. }
+            // A member that replaces another is a learner for a while.
+            | EtcdError::Learner { .. }
             | EtcdError::NoLeader { .. }
             | EtcdError::WatchEnded { .. } => true,
             EtcdError::Call { status, .. } => {
@@ -80,8 +82,7 @@ impl EtcdError {
             | EtcdError::Certificate { .. }
             | EtcdError::HalfCertificate
             | EtcdError::NoCertificate(_)
-            | EtcdError::NoRoots
-            | EtcdError::Learner { .. } => false,
+            | EtcdError::NoRoots => false,
         }
     }
 }
@@ -152,4 +153,15 @@ fn next_of_call(status: &Status) -> &'static str {
 
     let is_known = status.code() != Code::Unimplemented;
     if is_known { "the log of the etcd says more" } else { "it must be an etcd 3.4 or newer" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // A mirror that starts while a member is replaced must try again.
+    #[test]
+    fn a_learner_is_no_reason_to_give_up() {
+        assert!(EtcdError::Learner { endpoint: "https://m3:2379".to_string() }.may_pass());
+    }
 }
