@@ -86,6 +86,10 @@ func (f *Faults) DiskOperations(perSecond int64) { f.set(operationsPerSecond, pe
 // ShiftClock shifts the wall clock by this offset, which may be negative.
 func (f *Faults) ShiftClock(offset time.Duration) { f.set(clockOffset, offset.Milliseconds()) }
 
+// EngineSeesFreeBytes is a variable for a member. Without it, FreeBytes does not reach the engine's
+// upkeep and raft snapshots, because those ask the kernel without the C library.
+const EngineSeesFreeBytes = "TENURE_FAULTS_STATFS=1"
+
 // FreeBytes limits the free bytes that any disk reports.
 func (f *Faults) FreeBytes(most int64) { f.set(freeBytesPlus1, most+1) }
 

@@ -10,9 +10,12 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,9 +23,12 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <time.h>
+#include <ucontext.h>
 #include <unistd.h>
 
 #define TEXT_BYTES 512
@@ -234,6 +240,53 @@ int statvfs64(const char *restrict path, struct statvfs64 *restrict found) {
     if (!failed && most >= 0 && found->f_bavail > most / found->f_frsize)
         found->f_bavail = most / found->f_frsize;
     return failed;
+}
+
+#if defined(__x86_64__)
+#define ARGUMENT(machine, number) (machine).gregs[number ? REG_RSI : REG_RDI]
+#define RESULT(machine) (machine).gregs[REG_RAX]
+#else
+#define ARGUMENT(machine, number) (machine).regs[number]
+#define RESULT(machine) (machine).regs[0]
+#endif
+
+// Stands in for the system call statfs, which the kernel has turned into a signal.
+static void answer_statfs(int signal, siginfo_t *info, void *context) {
+    (void)signal, (void)info;
+    mcontext_t *machine = &((ucontext_t *)context)->uc_mcontext;
+    struct statfs *found = (struct statfs *)ARGUMENT(*machine, 1);
+    int own_errno = errno;
+
+    int file = open((const char *)ARGUMENT(*machine, 0), O_PATH | O_CLOEXEC);
+    int failed = file < 0 || fstatfs(file, found);
+    RESULT(*machine) = failed ? -errno : 0;
+    if (file >= 0)
+        close(file);
+    errno = own_errno;
+
+    int64_t most = faults->free_bytes_plus_1 - 1;
+    if (!failed && most >= 0 && found->f_bavail > (uint64_t)(most / found->f_frsize))
+        found->f_bavail = most / found->f_frsize;
+}
+
+// Some parts of a member ask the kernel for the free bytes without the C library. With
+// TENURE_FAULTS_STATFS they see the limit too.
+__attribute__((constructor)) static void trap_statfs(void) {
+    if (!getenv("TENURE_FAULTS_STATFS"))
+        return;
+    struct sock_filter rules[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_statfs, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_TRAP),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    struct sock_fprog filter = {sizeof rules / sizeof *rules, rules};
+    struct sigaction action = {.sa_sigaction = answer_statfs, .sa_flags = SA_SIGINFO};
+    if (sigaction(SIGSYS, &action, NULL) || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        || prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter)) {
+        perror("faults.so: trap statfs");
+        _exit(1);
+    }
 }
 
 // Counts a write to a file. Tells whether it fails because the disk is full.
