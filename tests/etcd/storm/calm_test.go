@@ -4,6 +4,8 @@ package storm
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -26,12 +28,40 @@ func (s *storm) awaitGreen(patience time.Duration) error {
 		n.ledger.markRestorable(point{n.known(), time.Now()})
 	}
 
-	if err := until(s.ctx, patience, within(patience, s.ctl.step("check"))); err != nil {
+	if err := until(s.ctx, patience, within(patience, s.check)); err != nil {
 		return err
 	}
 	s.diary.note("green", "after %v", time.Since(began).Round(time.Millisecond))
 	s.timeline.beginCalm()
 	return nil
+}
+
+// check returns the problems that tenurectl finds. Cells without a backup may have that one.
+func (s *storm) check(ctx context.Context) error {
+	printed, err := s.ctl.run(ctx, "check", "-o", "json")
+	var cells []struct {
+		Cell     string
+		Findings []struct {
+			Kind, What string
+			IsProblem  bool `json:"is_problem"`
+		}
+	}
+	if json.Unmarshal([]byte(printed), &cells) != nil {
+		return fmt.Errorf("check has printed no findings: %w", err)
+	}
+
+	var problems []error
+	for _, c := range cells {
+		for _, found := range c.Findings {
+			if found.IsProblem && (s.site.HasBackup || found.Kind != "no-backup") {
+				problems = append(problems, fmt.Errorf("%s in %s: %s", found.Kind, c.Cell, found.What))
+			}
+		}
+	}
+	if len(problems) == 0 && s.site.HasBackup {
+		return err
+	}
+	return errors.Join(problems...)
 }
 
 // awaitBackup waits until all tenants can be restored as they were at a moment.
@@ -130,6 +160,8 @@ type usage struct {
 	peakMemoryMiB, openFiles, connections int64
 	// otherMiB is all of the data directory but the raft log.
 	storedMiB, logMiB, otherMiB int64
+	// keptLogFiles are those for absent members, of which a calm spell has none.
+	keptLogFiles int
 }
 
 var peakMemory = regexp.MustCompile(`VmHWM:\s+(\d+) kB`)
@@ -152,7 +184,9 @@ func (m *member) usage() (usage, error) {
 
 	peakKiB, _ := strconv.ParseInt(string(peak[1]), 10, 64)
 	logBytes := usedBytes(filepath.Join(m.DataDir, "log"))
+	kept, _ := filepath.Glob(filepath.Join(m.DataDir, "snapshot", "log-*"))
 	return usage{
+		keptLogFiles:  len(kept),
 		peakMemoryMiB: peakKiB / 1024,
 		openFiles:     int64(len(files)),
 		connections:   int64(harness.Sum(metrics, "tenure_tenant_connections")),
@@ -167,7 +201,7 @@ func (u usage) within(limit bounds) error {
 	for what, isWithin := range map[string]bool{
 		"memory":     u.peakMemoryMiB <= limit.memoryMiB,
 		"open files": u.openFiles <= u.connections+limit.filesBesideConnections,
-		"raft log":   u.logMiB <= limit.logMiB,
+		"raft log":   u.logMiB <= limit.logMiB && u.keptLogFiles == 0,
 		"disk":       u.otherMiB <= limit.timesStored*u.storedMiB+limit.unfreedMiB,
 	} {
 		if !isWithin {

@@ -133,7 +133,17 @@ func (s *storm) changeVersion(c *cell) *job {
 		command = "finalize"
 	}
 	c.isLowered = !c.isLowered
-	return &job{kind: command, target: c.name, steps: []step{s.ctl.step("cell", command, c.name)}}
+
+	// A downgrade rewrites all large values, and says to repeat it while that goes on.
+	change := func(ctx context.Context) (err error) {
+		for range harness.Attempts(s.patience()) {
+			if _, err = s.ctl.run(ctx, "cell", command, c.name); !says(err, "is still rewriting") {
+				break
+			}
+		}
+		return err
+	}
+	return &job{kind: command, target: c.name, steps: []step{change}}
 }
 
 func (s *storm) defragment(c *cell, number int) *job {

@@ -16,6 +16,9 @@ import (
 	"tenure.dev/tests/harness"
 )
 
+// retention is short, so that objects expire within a run, and the bucket stays small.
+const retention = time.Hour
+
 // cell is a cluster, with what its administrator knows of it.
 type cell struct {
 	*harness.Cluster
@@ -74,7 +77,7 @@ func (s *storm) prepareCell(saved savedCell) *cell {
 		s.mustDo(s.ctl.step("cell", "init", "--out", certificates, "--member", "m1=127.0.0.1"))
 	}
 
-	flags := slices.Concat(harness.CellFlagsIn(certificates), s.memberFlags())
+	flags := slices.Concat(harness.CellFlagsIn(certificates), s.memberFlags(saved.Name))
 	c := &cell{Cluster: harness.PrepareAt(s.t, saved.Places, flags...), name: saved.Name, isLowered: saved.IsLowered}
 	for _, m := range c.Members {
 		c.members = append(c.members, s.newMember(m))
@@ -90,17 +93,25 @@ func (s *storm) prepareCell(saved savedCell) *cell {
 	return c
 }
 
-func (s *storm) memberFlags() []string {
+func (s *storm) memberFlags(cell string) []string {
 	// The members of a busy machine are silent at times, and a calm spell should have few elections.
 	flags := []string{"--heartbeat-interval=200", "--election-timeout=2000", "--watch-progress-notify-interval=2s", "--backup-interval=1s"}
 	if s.site.HasBackup {
-		flags = append(flags, s.backupFlags()...)
+		flags = append(append(flags, s.backupFlags()...), fmt.Sprint("--backup-retention=", retention))
 	}
-	// The logs are short, so that a member that misses some seconds may need a raft snapshot.
+
+	// Comparing and checking a large cell takes minutes.
 	if s.site.hasSmallLevels() {
-		return append(flags, "--snapshot-count=200", "--snapshot-catchup-entries=200", "--corrupt-check-time=2m")
+		flags = append(flags, "--corrupt-check-time=2m")
+	} else {
+		flags = append(flags, "--corrupt-check-time=1h")
 	}
-	return append(flags, "--snapshot-count=2000", "--snapshot-catchup-entries=1000", "--corrupt-check-time=1h")
+
+	// One cell keeps a short log, so that a member that misses some seconds needs a raft snapshot.
+	if cell == byForm(s.settings, "west", "east") {
+		flags = append(flags, "--snapshot-count=300", "--snapshot-catchup-entries=300")
+	}
+	return flags
 }
 
 func (s *storm) backupFlags() []string {

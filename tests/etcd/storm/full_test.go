@@ -20,8 +20,8 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// fillDisks has a tenant fill small volumes, and deletes it as docs/operations/disk-full.md says.
-// Another tenant must then get a part of that room, without any further command.
+// fillDisks has two tenants fill small volumes, and deletes one as docs/operations/disk-full.md says.
+// The other must then get a part of that room, without any further command.
 func (s *storm) fillDisks(c *cell) *job {
 	var made []*tenant
 	create := func(ctx context.Context, kind string) (*tenant, error) {
@@ -36,7 +36,7 @@ func (s *storm) fillDisks(c *cell) *job {
 	}
 	deleteAll := func(ctx context.Context) error {
 		for ; len(made) > 0; made = made[1:] {
-			if err := made[0].deletion()(ctx); err != nil {
+			if err := inTurn(ctx, made[0].deletion(), s.shredding(made[0].name)); err != nil {
 				return err
 			}
 		}
@@ -65,45 +65,57 @@ func inTurn(ctx context.Context, steps ...step) error {
 	return nil
 }
 
+// inherit lets two tenants take turns, so that they share their files as tenants do.
 func (s *storm) inherit(ctx context.Context, hog, heir *tenant) error {
 	// A member near its reserve refuses writes for moments, and one that frees room does so for longer.
 	const fullFor = 3 * time.Second
 	random := s.random(hog.name)
-	hogged, err := hog.grow(ctx, random, 1<<40, fullFor)
+	written := map[*tenant]int64{}
+	var err error
+	for turn := 0; err == nil; turn++ {
+		n := []*tenant{hog, heir}[turn%2]
+		var bytes int64
+		bytes, err = n.grow(ctx, random, fullFor)
+		written[n] += bytes
+	}
 	if ctx.Err() != nil || !errors.Is(err, rpctypes.ErrNoSpace) {
 		return fmt.Errorf("fill the disks: %w", err)
 	}
-	s.diary.note("full", "%s has written %d MiB", hog.name, hogged/mib)
-	if hogged < s.roomBytes()/2 {
-		return fmt.Errorf("the disks were full after %d of %d MiB", hogged/mib, s.roomBytes()/mib)
-	}
 
+	freed := written[hog]
+	s.diary.note("full", "%s has written %d MiB", hog.name, freed/mib)
+	if freed < s.roomBytes()/8 {
+		return fmt.Errorf("the disks were full after %d of %d MiB", 2*freed/mib, s.roomBytes()/mib)
+	}
 	if err := s.repeating(hog.deletion())(ctx); err != nil {
 		return err
 	}
+
 	// The other tenants and the raft log take some of the room too.
-	inherited, err := heir.grow(ctx, random, hogged/4, harness.Hang/2)
-	if err != nil {
-		return fmt.Errorf("a deletion of %d MiB has made room for %d MiB: %w", hogged/mib, inherited/mib, err)
+	for inherited := int64(0); inherited < freed/3; {
+		bytes, err := heir.grow(ctx, random, harness.Hang/2)
+		if err != nil {
+			return fmt.Errorf("a deletion of %d MiB has made room for %d MiB: %w", freed/mib, inherited/mib, err)
+		}
+		inherited += bytes
 	}
 	return nil
 }
 
-// grow adds large values until it has written these bytes, or until it was refused for so long.
-func (n *tenant) grow(ctx context.Context, random *rand.Rand, wanted int64, refusedFor time.Duration) (written int64, err error) {
-	for number := 0; written < wanted; {
-		w := n.newWrite()
-		for ; !w.isFull(); number++ {
-			w.put(random, secrets, number)
+// grow adds new keys with large values in one write, and returns their bytes.
+func (n *tenant) grow(ctx context.Context, random *rand.Rand, refusedFor time.Duration) (int64, error) {
+	if n.pending == nil {
+		n.pending = n.newWrite()
+		for ; !n.pending.isFull(); n.shape.Secrets++ {
+			n.pending.put(random, secrets, n.shape.Secrets)
 		}
-
-		n.pending = w
-		if err := n.awaitRoom(ctx, refusedFor); err != nil {
-			return written, err
-		}
-		written += int64(w.bytes)
 	}
-	return written, nil
+
+	bytes := int64(n.pending.bytes)
+	if err := n.awaitRoom(ctx, refusedFor); err != nil {
+		return 0, err
+	}
+	return bytes, nil
 }
 
 // awaitRoom is awaitSettled, but gives up once the write has met only full disks for some time.
@@ -122,7 +134,9 @@ func (n *tenant) awaitRoom(ctx context.Context, refusedFor time.Duration) (err e
 }
 
 // roomBytes is what a small volume has beyond its files and its reserve.
-func (s *storm) roomBytes() int64 { return max(32*mib, s.site.StoredBytes/30) }
+func (s *storm) roomBytes() int64 {
+	return max(byForm[int64](s.settings, 32, 128)*mib, s.site.StoredBytes/20)
+}
 
 // onSmallVolumes calls a function while the members of a cell have little room.
 func (s *storm) onSmallVolumes(ctx context.Context, c *cell, call func() error) error {

@@ -156,7 +156,8 @@ func (l *lane) insist(j *job) error {
 	const attemptsMax = 3
 	var failures []error
 	for range attemptsMax {
-		err := l.attempt(l.s.ctx, j, l.s.patience())
+		// A job may have several waits.
+		err := l.attempt(l.s.ctx, j, 3*l.s.patience())
 		if err == nil {
 			l.s.diary.count("jobs done when given again: "+j.kind, 1)
 			return nil

@@ -22,8 +22,8 @@ type ledger struct {
 	initial   keys
 	revisions []history.Revision
 	present   keys
-	// restorable is the first point at which the backup was known to have the tenant.
-	restorable *point
+	// restorable has the points at which the backup was known to have the tenant.
+	restorable []point
 }
 
 // point is a revision, and a time at which the tenant had it or a later one.
@@ -141,18 +141,21 @@ func (l *ledger) during(from, to time.Time) span {
 // span is a range of revisions that includes both ends.
 type span struct{ least, most int64 }
 
-// markRestorable notes that the backup has the tenant at this point, unless an earlier one is known.
+// markRestorable notes that the backup has the tenant at this point.
 func (l *ledger) markRestorable(at point) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.restorable == nil {
-		l.restorable = &at
-	}
+	l.restorable = append(l.restorable, at)
 }
 
-// restorableFrom returns nil while the backup may lack the tenant.
+// restorableFrom returns the oldest point that is far from its expiry, or nil if there is none.
 func (l *ledger) restorableFrom() *point {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.restorable
+	for _, at := range l.restorable {
+		if time.Since(at.time) < retention/2 {
+			return &at
+		}
+	}
+	return nil
 }

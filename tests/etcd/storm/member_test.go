@@ -39,7 +39,7 @@ func (s *storm) newMember(of *harness.Member) *member {
 	m.Flags = []string{"--listen-metrics-urls", m.metricsURL}
 	m.Launcher = []string{"prlimit", fmt.Sprintf("--data=%d:", memoryBytes)}
 	m.AddVariables(s.store.Variables()...)
-	m.AddVariables("ETCD_HOLD_CLUSTER_VERSION=true")
+	m.AddVariables("ETCD_HOLD_CLUSTER_VERSION=true", harness.EngineSeesFreeBytes)
 	if s.site.hasSmallLevels() {
 		m.AddVariables("TENURE_SMALL_LEVELS=1")
 	}

@@ -113,7 +113,21 @@ func (s *storm) copying(name string, makeCopy step, expected *savedCopy) []step 
 
 	expected.hasServed = true
 	steps := append([]step{first}, s.saving(name, expected)...)
-	return append(steps, s.ctl.step("tenant", "delete", name, "--yes"))
+	return append(steps, s.ctl.step("tenant", "delete", name, "--yes"), s.shredding(name))
+}
+
+// shredding returns the step that takes a deleted tenant out of the bucket, if it has got there.
+func (s *storm) shredding(name string) step {
+	return func(ctx context.Context) error {
+		if !s.site.HasBackup {
+			return nil
+		}
+		_, err := s.ctl.run(ctx, "backup", "shred", name, "--yes")
+		if says(err, "no cell's backup has it") {
+			return nil
+		}
+		return err
+	}
 }
 
 func (s *storm) saving(name string, expected *savedCopy) []step {

@@ -164,7 +164,7 @@ func (s *storm) calmSpell(lanes []*lane) {
 // may call it.
 func (s *storm) must(oracle string, err error) {
 	s.t.Helper()
-	if err != nil && s.ctx.Err() == nil {
+	if err != nil {
 		s.violate(oracle, err)
 	}
 	if s.t.Failed() {
@@ -179,8 +179,12 @@ func (s *storm) violate(oracle string, err error) {
 		*expected <- fmt.Sprintf("%s: %v", oracle, err)
 		return
 	}
+
+	// Whatever follows the first violation may come from the run's own end.
 	s.diary.note("VIOLATION", "%s: %v", oracle, err)
-	s.t.Errorf("%s: %v", oracle, err)
+	if s.ctx.Err() == nil {
+		s.t.Errorf("%s: %v", oracle, err)
+	}
 	s.abort()
 }
 

@@ -119,7 +119,7 @@ func (s *storm) verify(random *rand.Rand) *job {
 		verify := func(ctx context.Context) error {
 			attempts++
 			_, err := s.ctl.run(ctx, "backup", "verify", n.name)
-			if says(err, "differs") {
+			if says(err, "DIFFERENT from the tenant") {
 				s.violate("copies", err)
 			}
 			return err
