@@ -84,9 +84,11 @@ type Options struct {
 	HasRealSizes bool
 	// Slowdown multiplies the rests between operations, unless it is 0.
 	Slowdown int
-	// Initial is the state of a tenant that is not empty, as the End of an earlier load has left it.
+	// Initial is the state of a tenant that is not empty, as the End of an earlier load has left
+	// it.
 	Initial *history.State
-	// Members are those of the cluster by their ids. If it is nil, the tenant's endpoints are asked.
+	// Members are those of the cluster by their ids. If it is nil, the tenant's endpoints are
+	// asked.
 	Members map[uint64]*harness.Member
 	// CompactsUpTo, if it is set, returns the revision that a compaction must not pass.
 	CompactsUpTo func() int64

@@ -94,7 +94,8 @@ func (s *storm) prepareCell(saved savedCell) *cell {
 }
 
 func (s *storm) memberFlags(cell string) []string {
-	// The members of a busy machine are silent at times, and a calm spell should have few elections.
+	// The members of a busy machine are silent at times, and a calm spell should have few
+	// elections.
 	flags := []string{"--heartbeat-interval=200", "--election-timeout=2000", "--watch-progress-notify-interval=2s", "--backup-interval=1s"}
 	if s.site.HasBackup {
 		flags = append(append(flags, s.backupFlags()...), fmt.Sprint("--backup-retention=", retention))

@@ -1,7 +1,7 @@
 package storm
 
-// This file has the oracle that every copy equals the watched history. Each copy is saved as an etcd
-// file, which holds its history too.
+// This file has the oracle that every copy equals the watched history. Each copy is saved as an
+// etcd file, which holds its history too.
 
 import (
 	"encoding/binary"
@@ -22,7 +22,8 @@ import (
 type savedCopy struct {
 	what, file string
 	ledger     *ledger
-	// allowed returns the revisions that the copy may have. It is called once the ledger is complete.
+	// allowed returns the revisions that the copy may have. It is called once the ledger is
+	// complete.
 	allowed func() span
 	// hasServed means that the copy was a tenant, whose leases may have ended since.
 	hasServed bool
@@ -124,7 +125,8 @@ func readFile(path string, from int64) (*ledger, error) {
 
 // addRow takes the rows of an etcd file in their order.
 func (l *ledger) addRow(row, value []byte) error {
-	// A row is named by two numbers with a mark between them. That of a deletion has a further mark.
+	// A row is named by two numbers with a mark between them. That of a deletion has a further
+	// mark.
 	const putRowBytes = 17
 	stored := &mvccpb.KeyValue{}
 	if err := proto.Unmarshal(value, stored); err != nil {

@@ -20,8 +20,8 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// fillDisks has two tenants fill small volumes, and deletes one as docs/operations/disk-full.md says.
-// The other must then get a part of that room, without any further command.
+// fillDisks has two tenants fill small volumes, and deletes one as docs/operations/disk-full.md
+// says. The other must then get a part of that room, without any further command.
 func (s *storm) fillDisks(c *cell) *job {
 	var made []*tenant
 	create := func(ctx context.Context, kind string) (*tenant, error) {
@@ -67,7 +67,8 @@ func inTurn(ctx context.Context, steps ...step) error {
 
 // inherit lets two tenants take turns, so that they share their files as tenants do.
 func (s *storm) inherit(ctx context.Context, hog, heir *tenant) error {
-	// A member near its reserve refuses writes for moments, and one that frees room does so for longer.
+	// A member near its reserve refuses writes for moments, and one that frees room does so for
+	// longer.
 	const fullFor = 3 * time.Second
 	random := s.random(hog.name)
 	written := map[*tenant]int64{}

@@ -161,8 +161,8 @@ func (p *plane) change(ctx context.Context, random *rand.Rand) error {
 	return err
 }
 
-// judge demands that the kube-apiserver writes, and that the informer then has the tenant's objects,
-// each at its revision.
+// judge demands that the kube-apiserver writes, and that the informer then has the tenant's
+// objects, each at its revision.
 func (p *plane) judge(patience time.Duration) error {
 	s := p.tenant.s
 	if p.server.HasEnded() {

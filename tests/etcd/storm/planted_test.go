@@ -22,8 +22,8 @@ import (
 const briefly = 2 * time.Second
 
 // TestPlanted shows that each oracle finds a bug. The plants act behind the storm's back, one after
-// the other, on calm cells that have just passed all oracles. TestPlanted of the package cluster has
-// stale reads and dropped events, for the same clients and the same check of their history.
+// the other, on calm cells that have just passed all oracles. TestPlanted of the package cluster
+// has stale reads and dropped events, for the same clients and the same check of their history.
 func TestPlanted(t *testing.T) {
 	harness.FullOnly(t, "the small tier runs the storm, and plants bugs for the check of histories")
 	s := startStorm(t, settings{seed: 1, storedBytes: 4 * mib, isFull: true})

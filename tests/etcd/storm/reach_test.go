@@ -1,6 +1,7 @@
 package storm
 
-// This file has the oracle of the storm itself: a run that never met some upkeep says nothing of it.
+// This file has the oracle of the storm itself: a run that never met some upkeep says nothing of
+// it.
 
 import (
 	"encoding/json"

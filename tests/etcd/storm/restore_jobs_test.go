@@ -39,10 +39,29 @@ func (s *storm) restoreRevision(random *rand.Rand) *job {
 		}
 
 		name := s.newName("revision")
-		restore := s.ctl.step("tenant", "restore", n.name, "--at-revision", fmt.Sprint(revision), "--as", name)
-		expected := n.expectCopy(fmt.Sprint("restore of revision ", revision), func() span { return span{revision, revision} })
-		return s.copying(name, restore, expected)
+		expected := n.expectCopy("restore of a revision", func() span { return span{revision, revision} })
+		return s.copying(name, n.restoring(&revision, "--as", name), expected)
 	})
+}
+
+// restoring returns the step that restores a revision. The backup may lack one that was compacted
+// in a long outage, and the step then takes the newest revision in its place.
+func (n *tenant) restoring(revision *int64, flags ...string) step {
+	restore := func(ctx context.Context) error {
+		return n.s.ctl.step(append([]string{"tenant", "restore", n.name, "--at-revision", fmt.Sprint(*revision)}, flags...)...)(ctx)
+	}
+	from := n.ledger.restorableFrom()
+
+	return func(ctx context.Context) error {
+		err := restore(ctx)
+		if *revision < n.known() && says(err, "the backup has no revision") && n.s.timeline.hadOutageSince(from.time) {
+			n.s.diary.note("explained", "%v", err)
+			n.s.diary.count("explained: revision that the backup lacks", 1)
+			*revision = n.known()
+			return restore(ctx)
+		}
+		return err
+	}
 }
 
 // drawRestorable returns false while the backup may lack the tenant.
@@ -141,8 +160,7 @@ func (s *storm) restoreInPlace(random *rand.Rand) *job {
 		if !ok {
 			return nil
 		}
-		restore := s.ctl.step("tenant", "restore", n.name, "--at-revision", fmt.Sprint(revision))
-		return n.goingBack(func() int64 { return revision }, restore)
+		return n.goingBack(func() int64 { return revision }, n.restoring(&revision))
 	})
 }
 

@@ -70,6 +70,9 @@ func startStorm(t *testing.T, settings settings) *storm {
 		s.plane = startPlane(s, s.tenants.named(planeTenant))
 	}
 	s.background.Go(s.churn)
+	for _, m := range s.members() {
+		s.background.Go(func() { s.timeline.watchBackup(s.ctx, m) })
+	}
 	return s
 }
 

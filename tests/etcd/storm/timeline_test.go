@@ -1,18 +1,24 @@
 package storm
 
 import (
+	"context"
 	"sync"
 	"time"
+
+	"tenure.dev/tests/etcd/load"
+	"tenure.dev/tests/harness"
 )
 
-// timeline knows when the run was calm, and when a clock was wrong. Both decide what the backup owes
-// for a moment.
+// timeline knows when the run was calm, when a clock was wrong, and when a backup was far behind.
+// Those decide what the backup owes.
 type timeline struct {
 	mu sync.Mutex
 	// calms last from a green check to the next stormy spell. calmSince is zero outside of them.
 	calms       []period
 	calmSince   time.Time
 	wrongClocks []wrongClock
+	// lastOutage is the last time at which a backup was far behind.
+	lastOutage time.Time
 }
 
 type period struct{ from, to time.Time }
@@ -43,6 +49,27 @@ func (t *timeline) addWrongClock(during period, by time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.wrongClocks = append(t.wrongClocks, wrongClock{during, by})
+}
+
+// watchBackup notes each outage that may last the 30 seconds for which a compaction waits for the
+// backup.
+func (t *timeline) watchBackup(ctx context.Context, m *member) {
+	const period, longSeconds = 5 * time.Second, 20
+	for load.Rest(ctx, period) {
+		// A member that does not answer writes no backup.
+		metrics, _ := m.metrics()
+		if harness.Sum(metrics, "tenure_backup_behind_seconds") >= longSeconds {
+			t.mu.Lock()
+			t.lastOutage = time.Now()
+			t.mu.Unlock()
+		}
+	}
+}
+
+func (t *timeline) hadOutageSince(since time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.lastOutage.After(since)
 }
 
 // meantBy returns the true times that a moment of the backup may stand for.

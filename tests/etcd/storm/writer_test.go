@@ -1,7 +1,7 @@
 package storm
 
-// This file writes the tenants that hold the cells' data. Each has one writer, which repeats a write
-// until it knows the outcome. So the writer knows the whole history without a watch.
+// This file writes the tenants that hold the cells' data. Each has one writer, which repeats a
+// write until it knows the outcome. So the writer knows the whole history without a watch.
 
 import (
 	"context"
