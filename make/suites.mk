@@ -2,7 +2,7 @@
 
 .PHONY: shipped test-dist test-full test-rust test-go test-etcd test-apiserver test-operator test-cluster \
   release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages \
-  test-install test-moments test-clients test-sources test-mirror fuzz sim sim-backup sim-disasters sim-life \
+  test-install storm test-clients test-sources fuzz sim sim-backup sim-disasters sim-life \
   sim-embedded sim-operator sim-undo bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak \
   bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
   bench-large bench-inside bench-embedded bench-micro bench-quiet-client
@@ -102,15 +102,19 @@ test-packages: needs-container dist
 test-install:
 	CARGO_TARGET_DIR=$(abspath $(CACHE))/install-target tests/install.sh
 
-# Restores a tenant as it was at 50 random moments of an hour. TENURE_MOMENTS_SECONDS is that hour.
-test-moments: programs tools
-	cd tests/etcd && TENURE_FULL=1 TENURE_MOMENTS_SECONDS=$${TENURE_MOMENTS_SECONDS:-3600} \
-	  go test -count=1 -v -timeout 3h -run 'TestMoments$$' ./restore
-
-# Mirrors a control plane through faults for TENURE_MIRROR_SECONDS, and then falls back.
-test-mirror: programs tools
-	TENURE_FULL=1 TENURE_MIRROR_SECONDS=$${TENURE_MIRROR_SECONDS:-1800} \
-	  go test -C tests/apiserver . -count=1 -v -timeout 0 -run TestMirroredControlPlane
+# Lets faults and routine jobs meet on two cells for MINUTES, from a SEED (tests/etcd/storm). New
+# cells get MIB of data from the programs of STORM_RELEASE, which is 0.5.0. A run goes on from the
+# cells that the last one has left in STORM_DIR.
+MINUTES ?= 120
+SEED ?= $(shell date +%s)
+MIB ?= 3072
+STORM_DIR ?= $(CACHE)/storm
+STORM_RELEASE = d8c95c00
+STORM_RELEASED ?= $(CACHE)/released/$(STORM_RELEASE)
+storm: programs tools $(STORM_RELEASED)/tenured
+	GOGC=300 TENURE_STORM_SEED=$(SEED) TENURE_STORM_SECONDS=$$(($(MINUTES) * 60)) TENURE_STORM_MIB=$(MIB) \
+	  TENURE_STORM_DIR=$(abspath $(STORM_DIR)) TENURE_STORM_RELEASED=$(abspath $(STORM_RELEASED)) \
+	  go test -C tests/etcd ./storm -count=1 -v -timeout 0 -run 'TestStorm$$'
 
 # Runs gRPC clients in five languages, and Patroni, against cells of three members. It installs
 # their packages.

@@ -45,9 +45,9 @@ type mirroredPlane struct {
 	agreements int64
 }
 
-// TestMirroredControlPlane mirrors a control plane through rounds of faults, for
-// TENURE_MIRROR_SECONDS. Then all members are lost while the mirror lags. The kube-apiserver goes
-// on with the etcd, and the informers drop what was lost.
+// TestMirroredControlPlane mirrors a control plane through one fault after the other. Then all
+// members are lost while the mirror lags. The kube-apiserver goes on with the etcd, and the
+// informers drop what was lost.
 func TestMirroredControlPlane(t *testing.T) {
 	harness.FullOnly(t, "TestMirror and TestFallBackWithoutCell have etcd's client in its place")
 	t.Parallel()
@@ -58,34 +58,29 @@ func TestMirroredControlPlane(t *testing.T) {
 	stopChurn := p.churn()
 
 	began := time.Now()
-	length := time.Duration(harness.Number(t, "TENURE_MIRROR_SECONDS", 1)) * time.Second
 	compactions := map[int64]bool{}
-	rounds := 0
-	for ; time.Since(began) < length; rounds++ {
-		for number, fault := range []func(){
-			p.killLeader,
-			func() { p.killMirror(); p.awaitWrites(); p.mirror.Launch() },
-			func() { p.copy.Kill(); p.awaitWrites(); p.copy.Start() },
-			func() { p.operator.run(t, "tenurectl tenant move acme --to-cell east") },
-			p.expireEvent,
-			func() { p.operator.run(t, "tenurectl tenant move acme --to-cell west") },
-		} {
-			p.scale(1 + number)
-			fault()
-			p.awaitWrites()
-			reached := p.agrees()
-			// The kube-apiserver's own compactions come too late for a short run.
-			if len(compactions) == 0 {
-				_, err := p.etcd.Compact(harness.Context(t), reached)
-				harness.Must(t, err)
-			}
-			compactions[p.awaitCompaction()] = true
+	for number, fault := range []func(){
+		p.killLeader,
+		func() { p.killMirror(); p.awaitWrites(); p.mirror.Launch() },
+		func() { p.copy.Kill(); p.awaitWrites(); p.copy.Start() },
+		func() { p.operator.run(t, "tenurectl tenant move acme --to-cell east") },
+		p.expireEvent,
+		func() { p.operator.run(t, "tenurectl tenant move acme --to-cell west") },
+	} {
+		p.scale(1 + number)
+		fault()
+		p.awaitWrites()
+		reached := p.agrees()
+		// The kube-apiserver's own compactions come too late for a short run.
+		if len(compactions) == 0 {
+			_, err := p.etcd.Compact(harness.Context(t), reached)
+			harness.Must(t, err)
 		}
-		t.Logf("round %d has ended after %v", 1+rounds, time.Since(began).Round(time.Second))
+		compactions[p.awaitCompaction()] = true
 	}
 	harness.Equal(t, "the mirror has compared hashes", p.mirror.Says(", hash "), true)
-	t.Logf("%v: %d rounds, %d revisions, %d compactions, and %d comparisons that all agreed", time.Since(began).Round(time.Second),
-		rounds, p.agrees(), len(compactions), p.agreements+p.mirror.Metric("agreements_total"))
+	t.Logf("%v: %d revisions, %d compactions, and %d comparisons that all agreed", time.Since(began).Round(time.Second),
+		p.agrees(), len(compactions), p.agreements+p.mirror.Metric("agreements_total"))
 
 	p.findPlantedDifference()
 

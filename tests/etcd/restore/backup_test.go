@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -258,14 +257,11 @@ func startControlPlane(t testing.TB, client *clientv3.Client, pause, history tim
 }
 
 // TestMoments restores a tenant as it was at random seconds of its life. Each must have what was
-// acknowledged before, and nothing that was begun later. TENURE_MOMENTS_SECONDS makes that life
-// longer than some seconds.
+// acknowledged before, and nothing that was begun later. The storm does the same over hours.
 func TestMoments(t *testing.T) {
 	t.Parallel()
-	seconds, moments, pause, history := 12, 5, harness.ByTier(20*time.Millisecond, 5*time.Millisecond), 8*time.Second
-	if long, err := strconv.Atoi(os.Getenv("TENURE_MOMENTS_SECONDS")); err == nil {
-		seconds, moments, pause, history = long, min(50, long/2), 20*time.Millisecond, 5*time.Minute
-	}
+	const seconds, moments, history = 12, 5, 8 * time.Second
+	pause := harness.ByTier(20*time.Millisecond, 5*time.Millisecond)
 	c := startCell(t, "--backup", directory(t.TempDir()), "--backup-key-file", keyFile(t, backupKey))
 	c.run("tenant", "create", "acme")
 	source := c.account("acme").client(t)
@@ -277,8 +273,8 @@ func TestMoments(t *testing.T) {
 	})
 	first, err := time.Parse(time.RFC3339, copied.Tenants[0].Copied[len(copied.Tenants[0].Copied)-1])
 	harness.Must(t, err)
-	time.Sleep(time.Until(first.Add(time.Duration(seconds) * time.Second)))
-	c.awaitBackup(first.Add(time.Duration(seconds) * time.Second))
+	time.Sleep(time.Until(first.Add(seconds * time.Second)))
+	c.awaitBackup(first.Add(seconds * time.Second))
 	changes := end()
 
 	// is compares a tenant with what the changes up to its revision make of it.

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -164,7 +163,7 @@ func killLeader(t testing.TB, c *cell) {
 }
 
 // TestMirror follows a tenant with a past through all that may happen to either side, and falls
-// back while a client writes. TENURE_MIRROR_SECONDS repeats the faults for so long.
+// back while a client writes.
 func TestMirror(t *testing.T) {
 	t.Parallel()
 	west, east := startCellOfThree(t), startCell(t)
@@ -182,32 +181,28 @@ func TestMirror(t *testing.T) {
 	m.follower.Launch()
 	m.agrees()
 
-	until := time.Now().Add(time.Duration(harness.Number(t, "TENURE_MIRROR_SECONDS", 0)) * time.Second)
-	rounds := 0
-	for ; rounds == 0 || time.Now().Before(until); rounds++ {
-		for _, fault := range []func(){
-			func() { play(t, client, uint64(2+rounds), 150) },
-			func() { leaseWithKeys(t, client, "short/", 5, 300); awaitExpiry(t, client, "short/") },
-			func() {
-				m.follower.Kill()
-				play(t, client, uint64(1000+rounds), 100)
-				// The backlog is larger than what a connection takes unread.
-				for range 12 {
-					put(t, acme, "large", strings.Repeat("v", 1<<20))
-				}
-				m.follower.Launch()
-			},
-			m.etcd.Restart,
-			func() { killLeader(t, west) },
-			func() { f.must("tenant", "move", "acme", "--to-cell", []string{"east", "west"}[rounds%2]) },
-		} {
-			load := startLoad(t, client)
-			fault()
-			load.awaitMore()
-			revision := m.agrees()
-			load.stop()
-			compact(t, client, revision-1)
-		}
+	for _, fault := range []func(){
+		func() { play(t, client, 2, 150) },
+		func() { leaseWithKeys(t, client, "short/", 5, 300); awaitExpiry(t, client, "short/") },
+		func() {
+			m.follower.Kill()
+			play(t, client, 1000, 100)
+			// The backlog is larger than what a connection takes unread.
+			for range 12 {
+				put(t, acme, "large", strings.Repeat("v", 1<<20))
+			}
+			m.follower.Launch()
+		},
+		m.etcd.Restart,
+		func() { killLeader(t, west) },
+		func() { f.must("tenant", "move", "acme", "--to-cell", "east") },
+	} {
+		load := startLoad(t, client)
+		fault()
+		load.awaitMore()
+		revision := m.agrees()
+		load.stop()
+		compact(t, client, revision-1)
 	}
 	harness.Equal(t, "hashes were compared", m.follower.Says(", hash "), true)
 
@@ -244,7 +239,7 @@ func TestMirror(t *testing.T) {
 	}
 	awaitExpiry(t, etcd, "kept/")
 	m.stops(0, "has taken over")
-	t.Logf("%d rounds, %d revisions, %d writes around the fall-back", rounds, revisionOf(t, etcd), len(acknowledged))
+	t.Logf("%d revisions, %d writes around the fall-back", revisionOf(t, etcd), len(acknowledged))
 }
 
 // TestFallBackOfALaggingMirror has a tenant with users, a mirror that is down, and a command that

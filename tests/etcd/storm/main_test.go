@@ -29,9 +29,6 @@ const mib = 1 << 20
 func TestMain(m *testing.M) { harness.Main(m) }
 
 func TestStorm(t *testing.T) {
-	if os.Getenv("TENURE_STORM_SEED") == "" {
-		harness.FullOnly(t, "TestFault kills a leader")
-	}
 	seconds := harness.Number(t, "TENURE_STORM_SECONDS", 0)
 	s := startStorm(t, settings{
 		seed:        uint64(harness.Number(t, "TENURE_STORM_SEED", 1)),
