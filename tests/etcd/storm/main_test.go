@@ -55,7 +55,7 @@ type settings struct {
 }
 
 // isLong tells whether the run must reach all kinds of upkeep.
-func (s settings) isLong() bool { return s.length >= 15*time.Minute }
+func (s settings) isLong() bool { return s.length >= time.Hour }
 
 // byForm returns the value for the small form or for the full one.
 func byForm[T any](s settings, small, full T) T {

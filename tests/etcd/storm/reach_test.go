@@ -97,7 +97,7 @@ var (
 	// levelSummary has the numbers of tables in each level, after a flush or an engine compaction.
 	levelSummary = regexp.MustCompile(`\[kv\] .*files\[([\d ]+)\]`)
 	// blobTraffic has the MB of blob files that an engine compaction has read and written.
-	blobTraffic = regexp.MustCompile(`\[kv\] compacted to: .* MB in\(.*? \+([\d.]+) blob\) out\(.*? \+([\d.]+) blob\)`)
+	blobTraffic = regexp.MustCompile(`\[kv\] compacted to: .* MB in\([^)]* \+([\d.]+) blob\) .*out\([^)]* \+([\d.]+) blob\)`)
 )
 
 // engineEvent is a line of RocksDB's log of events.
