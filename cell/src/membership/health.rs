@@ -35,7 +35,7 @@ const ANSWER_AGE_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 enum Answer {
-    State(PeerAnswer),
+    State(Box<PeerAnswer>),
     /// The member runs an earlier release, which does not know the question.
     Nothing,
     /// The member did not answer, or refused the question for another reason.
@@ -167,7 +167,7 @@ impl Inner {
     /// Returns `None` for a member that is down. One that does not know the question says nothing.
     pub(crate) async fn answer_of(&self, id: u64, asked: StateAsked) -> Option<PeerAnswer> {
         match self.ask_state(id, asked).await {
-            Answer::State(state) => Some(state),
+            Answer::State(state) => Some(*state),
             Answer::Nothing => Some(PeerAnswer::default()),
             Answer::Missing => None,
         }
@@ -175,7 +175,7 @@ impl Inner {
 
     async fn ask_state(&self, id: u64, asked: StateAsked) -> Answer {
         if id == self.identity().member_id {
-            return Answer::State(self.state_answer(asked));
+            return Answer::State(Box::new(self.state_answer(asked)));
         }
 
         let question = PeerCall { call: Some(Call::State(asked)) }.encode_to_vec().into();
@@ -232,7 +232,7 @@ fn describe_copy(copy: Copying) -> String {
 /// Reads the answer of another member.
 fn read(answer: Result<Bytes, CallError>) -> Answer {
     match answer {
-        Ok(answer) => PeerAnswer::decode(answer).map_or(Answer::Nothing, Answer::State),
+        Ok(answer) => PeerAnswer::decode(answer).map(Box::new).map_or(Answer::Nothing, Answer::State),
         Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => Answer::Nothing,
         Err(CallError::Refused(_) | CallError::Unreachable(_)) => Answer::Missing,
     }
