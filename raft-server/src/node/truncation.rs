@@ -29,8 +29,8 @@ impl<R: Send + 'static> Node<R> {
         Ok(())
     }
 
-    /// Notes what the members need, and truncates entries that none needs any more. A quiet cell has
-    /// no flush that would do so.
+    /// Notes what the members need, and truncates entries that none needs any more. A quiet cell
+    /// has no flush that would do so.
     pub(super) fn follow_laggards(&mut self) -> Result<(), Fault> {
         if self.is_leader() {
             let matched = self.raw.raft.prs().iter().map(|(_, progress)| progress.matched);
