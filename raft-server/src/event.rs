@@ -35,7 +35,7 @@ pub(crate) enum NodeEvent<R> {
     },
     /// The announced snapshot has become the state.
     Installed,
-    /// A snapshot was written, or could not be: its applied index, directory and bytes.
+    /// A snapshot was written, or could not be: its applied index, directory and checksums.
     SnapshotMade(Result<(u64, PathBuf, crate::snapshot::Checksums), Fault>),
     /// The transport has fetched an offered snapshot, or has given up.
     Fetched {
