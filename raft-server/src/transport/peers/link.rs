@@ -128,7 +128,7 @@ impl Link {
         let socket = Socket {
             io: dial(file, host, port, tls, Arc::clone(&flow)).await?,
             has_heard: false,
-            silence: Silence::new(config.timeout),
+            silence: Silence::new(config.timeout, &flow.signs),
             ended_waits: flow.ended_waits(),
             flow,
             end: Arc::clone(&end),

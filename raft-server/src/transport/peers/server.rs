@@ -302,8 +302,10 @@ impl ClientStreamingService<Bytes> for PeerService {
 impl PeerRegistry {
     /// Gives the messages in a stream from `from` to the member, until the stream ends.
     async fn receive(&self, from: u64, mut frames: Streaming<Bytes>) -> Result<(), Status> {
+        let witness = self.stats_of(from).unwrap_or_default().signs.witness(self.config.timeout);
         while let Some(frame) = frames.next().await {
             let frame = frame?;
+            witness.note_life(tokio::time::Instant::now());
             // The sender may have been removed since it connected.
             self.check_not_removed(from)?;
             if let Some(stats) = self.stats_of(from) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::flow::Signs;
 use super::log_once::LoggedLines;
 use crate::metrics::{RoundTripHistogram, SnapshotHistogram};
 
@@ -34,6 +35,7 @@ pub struct PeerStats {
     /// Reasons why the member cannot be reached, by the URL that was tried.
     pub(super) unreachable: Mutex<BTreeMap<String, String>>,
     pub(super) logged: LoggedLines,
+    pub(super) signs: Signs,
     /// True if the member last said that it belongs to another cluster.
     pub(super) other_cluster: AtomicBool,
     /// Snapshots sent to the member, and received from it.

@@ -67,7 +67,7 @@ impl PeerStream {
         let (sender, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let bytes = Arc::new(AtomicUsize::new(0));
         let connection = Arc::new(SharedTask::new(registry.runtime.clone()));
-        let flow = Arc::<Flow>::default();
+        let flow = Arc::new(Flow::new(stats.signs.clone()));
 
         let stream = PeerStream {
             registry: Arc::downgrade(registry),
