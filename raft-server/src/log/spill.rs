@@ -221,6 +221,10 @@ impl LogStore for SpillingLog {
     }
 
     fn append(&self, write: &LogWrite) -> Result<Appended, Fault> {
+        // Otherwise spilled files would stay, and purges would never end.
+        if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
+            return Err(io::Error::other("the thread log-spill has panicked: start this member again").into());
+        }
         self.spill.store.append(write)
     }
 
@@ -355,6 +359,14 @@ mod tests {
 
         assert!((2..=50).all(|index| log.term_at(index).unwrap() == Some(at(index).term)));
         assert_eq!((log.whole_after(), log.entries_between(5, 51, 0).unwrap(), log.whole_after()), (1, None, 40));
+    }
+
+    #[test]
+    fn a_log_whose_thread_has_ended_stops_its_member() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = log_through(50, dir.path());
+        drop(log.asks.take());
+        wait_until(|| log.append(&LogWrite::default()).is_err());
     }
 
     #[test]
