@@ -117,6 +117,8 @@ pub use crate::metrics::{
     DurationHistogram, Histogram, HistogramSnapshot, Metrics, RoundTripHistogram, SnapshotHistogram,
 };
 pub use crate::position::{Conf, Position};
+#[doc(hidden)]
+pub use crate::proposals::lanes::PACED_LANE;
 pub use crate::snapshot::{Checksums, OutgoingSnapshot, SnapshotOffer, Snapshotter};
 #[doc(hidden)]
 pub use crate::start::start_reporting;

@@ -237,6 +237,7 @@ pub(crate) fn assemble<S: StateMachine>(
         events,
         next_tick: Instant::now() + Duration::from_millis(config.tick_ms),
         underway: Default::default(),
+        paced_index: 0,
         is_far: false,
         ticked_last_index: 0,
         outbox: Default::default(),

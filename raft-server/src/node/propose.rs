@@ -12,6 +12,8 @@ use crate::position::Position;
 use crate::proposals::forward::{Forward, Forwarded, Sending};
 use crate::proposals::frame;
 use crate::proposals::frame::Origin;
+use crate::proposals::lanes::is_paced;
+use crate::proposals::queue::Underway;
 use crate::proposals::waiting::{Proposal, ProposalBatch, Waiter};
 use crate::transport::PeerMessage;
 
@@ -58,7 +60,9 @@ impl<R: Send + 'static> Node<R> {
             // During a transfer of leadership raft would drop the batch.
             && self.raw.raft.lead_transferee.is_none();
         let is_awaited = |index: &u64| !self.is_far || *index > self.raw.raft.raft_log.persisted;
-        self.shared.queue.lock().next_batch(has_room, self.underway.back().is_some_and(is_awaited), &self.config)
+        let is_awaited = self.underway.back().is_some_and(is_awaited);
+        let has_paced = self.underway.contains(&self.paced_index);
+        self.shared.queue.lock().next_batch(Underway { has_room, is_awaited, has_paced }, &self.config)
     }
 
     /// Proposes a batch. Returns whether raft accepts proposals.
@@ -97,6 +101,9 @@ impl<R: Send + 'static> Node<R> {
     /// Registers the callers that wait for the entry that was just appended.
     pub(super) fn register(&mut self, proposals: Vec<Proposal<R>>) {
         let at = Position { index: self.raw.raft.raft_log.last_index(), term: self.raw.raft.term };
+        if proposals.iter().any(|proposal| is_paced(proposal.lane)) {
+            self.paced_index = at.index;
+        }
         self.shared.waiting.register(ProposalBatch::new(at, proposals));
         self.underway.push_back(at.index);
     }
@@ -111,8 +118,9 @@ impl<R: Send + 'static> Node<R> {
         loop {
             let has_room = leader != 0 && self.shared.waiting.bytes() < self.config.inflight_bytes_max as u64;
             let unanswered = self.sending.next - self.sending.acknowledged;
-            let is_underway = unanswered >= if self.is_far { FAR_COMMANDS_MAX } else { 1 };
-            let batch = self.shared.queue.lock().next_batch(has_room, is_underway, &self.config);
+            let is_awaited = unanswered >= if self.is_far { FAR_COMMANDS_MAX } else { 1 };
+            let batch =
+                self.shared.queue.lock().next_batch(Underway { has_room, is_awaited, has_paced: false }, &self.config);
             let Some(mut proposals) = batch else { return };
             let abandoned: Vec<_> = proposals.extract_if(.., |proposal| proposal.is_abandoned()).collect();
             self.shared.refuse(abandoned, ProposeError::Dropped);

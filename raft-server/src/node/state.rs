@@ -47,6 +47,8 @@ pub(crate) struct Node<R> {
     /// Indexes of this member's batches that are under way, oldest first; see
     /// [`Node::forget_arrived`]. While there is one, the next batch waits until it is full.
     pub(crate) underway: VecDeque<u64>,
+    /// The last entry with commands of paced lanes that this member has proposed.
+    pub(crate) paced_index: u64,
     /// True if batches travel over a slow network; see [`Node::measure_distance`].
     pub(crate) is_far: bool,
     /// End of the log at the last tick.

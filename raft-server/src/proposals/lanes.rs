@@ -11,6 +11,10 @@
 //! number of its commands. A lane exists from its first waiting command to its last, and costs
 //! nothing while it is empty.
 //!
+//! A lane whose number has the bit [`PACED_LANE`] is *paced*. A leader has only one entry with
+//! commands of such lanes under way. Each member paces its own noisy writers, but only the leader
+//! can keep those of several members from filling the log at the same moment.
+//!
 //! Limits: a lane holds at most `lane_bytes_max`, and never more than what all lanes together leave
 //! free. The second rule keeps capacity for new lanes: if n lanes push without end, each settles at
 //! 1/(n+1) of `total_bytes_max`, and a lane that was quiet finds the last share free. At either
@@ -22,6 +26,15 @@ use crate::error::ProposeError;
 
 /// Bytes that a lane may send per turn.
 pub(crate) const QUANTUM_BYTES: usize = 64 << 10;
+
+/// Internal. The bit of a lane's number that makes the lane paced. A leader of 0.5.0 takes such a
+/// lane for an ordinary one.
+#[doc(hidden)]
+pub const PACED_LANE: u32 = 1 << 31;
+
+pub(crate) fn is_paced(lane: u32) -> bool {
+    lane & PACED_LANE != 0
+}
 
 /// Bytes counted for each command in addition to its length: the cost of carrying an empty one.
 pub(crate) const COMMAND_OVERHEAD_BYTES: usize = 64;
@@ -169,6 +182,16 @@ impl<T> Lanes<T> {
         batch
     }
 
+    /// Does the same as [`Lanes::take_batch`], but leaves the commands of paced lanes. Those lanes
+    /// keep their order.
+    pub(crate) fn take_unpaced_batch(&mut self, cost_bytes_max: usize, items_max: usize) -> Vec<T> {
+        let (mut paced, unpaced): (VecDeque<u32>, _) = self.turns.iter().partition(|id| is_paced(**id));
+        self.turns = unpaced;
+        let batch = self.take_batch(cost_bytes_max, items_max);
+        self.turns.append(&mut paced);
+        batch
+    }
+
     /// Refuses every later push, and returns all waiting items.
     pub(crate) fn close(&mut self) -> Vec<T> {
         self.closed = true;
@@ -219,6 +242,17 @@ mod tests {
             *bytes.entry(*lane).or_default() += size + COMMAND_OVERHEAD_BYTES;
         }
         bytes
+    }
+
+    #[test]
+    fn paced_lanes_can_be_left_out_and_lose_nothing() {
+        let mut lanes = Lanes::new(64 * MIB, 256 * MIB);
+        for lane in [PACED_LANE | 1, 1, PACED_LANE | 2, 3] {
+            lanes.push(lane, 100, 0, lane).unwrap();
+        }
+        assert_eq!(lanes.take_unpaced_batch(MIB, 10), [1, 3]);
+        assert!(lanes.take_unpaced_batch(MIB, 10).is_empty());
+        assert_eq!(lanes.take_batch(MIB, 10), [PACED_LANE | 1, PACED_LANE | 2]);
     }
 
     // A lane of many small commands and a lane of few large ones get the same bytes. A lane that

@@ -18,7 +18,7 @@
 //! - A command belongs to one term: only the leader of that term proposes it, in that term or
 //!   never.
 //!
-//! Left out: transactions over several commands, and priorities beyond the fair share of each lane.
+//! Left out: transactions over several commands, and priorities among lanes that are not paced.
 
 pub(crate) mod forward;
 pub(crate) mod frame;

@@ -12,23 +12,32 @@ pub(crate) struct ProposalQueue<R> {
     pub(crate) will_poll: bool,
 }
 
-impl<R> ProposalQueue<R> {
-    /// Returns the next batch if there is capacity for one (`has_room`), and if either nothing is
-    /// under way or the batch is full. If there is none because of these conditions, raft's thread
-    /// polls again without a notification, once the disk, the state machine or the leader has
-    /// finished what is under way.
-    pub(crate) fn next_batch(
-        &mut self,
-        has_room: bool,
-        is_underway: bool,
-        config: &Config,
-    ) -> Option<Vec<Proposal<R>>> {
-        self.will_poll = is_underway || !has_room;
+/// What a member has under way when it asks for the next batch.
+#[derive(Clone, Copy)]
+pub(crate) struct Underway {
+    /// Another batch may start.
+    pub(crate) has_room: bool,
+    /// The next batch waits for the last one, unless it is full.
+    pub(crate) is_awaited: bool,
+    /// An entry with commands of paced lanes is not committed yet.
+    pub(crate) has_paced: bool,
+}
 
-        let is_due = !is_underway || self.lanes.has_full_batch(config.batch_bytes_max, config.batch_commands_max);
+impl<R> ProposalQueue<R> {
+    /// Returns the next batch if there is capacity for one, and if either nothing is awaited or the
+    /// batch is full. If there is none because of what is under way, raft's thread polls again
+    /// without a notification, once the disk, the state machine or the leader has finished that.
+    pub(crate) fn next_batch(&mut self, underway: Underway, config: &Config) -> Option<Vec<Proposal<R>>> {
+        let Underway { has_room, is_awaited, has_paced } = underway;
+        self.will_poll = is_awaited || !has_room;
+
+        let is_due = !is_awaited || self.lanes.has_full_batch(config.batch_bytes_max, config.batch_commands_max);
         if !has_room || !is_due || self.lanes.items() == 0 {
             return None;
         }
-        Some(self.lanes.take_batch(config.batch_bytes_max, config.batch_commands_max))
+
+        let take = if has_paced { Lanes::take_unpaced_batch } else { Lanes::take_batch };
+        let batch = take(&mut self.lanes, config.batch_bytes_max, config.batch_commands_max);
+        (!batch.is_empty()).then_some(batch)
     }
 }

@@ -9,11 +9,13 @@ use std::time::Duration;
 use raft::eraftpb::MessageType;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use tenure_storage::{Command, Envelope, PutRequest, TenantId};
 
 use super::disk::Cut;
 use super::member::Life;
 use super::world::FAR_ROUND_TRIP;
 use super::{Bug, Run, Violation, World, fatal, run, sickness};
+use crate::PACED_LANE;
 use crate::event::MembersChange;
 use crate::transport::PeerMessage;
 
@@ -499,6 +501,30 @@ fn a_sole_voter_with_a_learner_does_not_read_freely() {
     world.cut.clear();
     world.propose_change(1, MembersChange::Remove(2));
     rounds(&mut world, &[1, 2], &reads_freely);
+}
+
+/// Each member paces its own floods. Without the leader's rule, an ordinary write would wait behind
+/// the large values of all members.
+#[test]
+fn a_paced_command_waits_for_the_one_before_and_others_pass_it() {
+    let dir = tempfile::tempdir().expect("a directory for snapshots");
+    let (mut world, leader) = led_at_distance(3, dir.path(), Some(FAR_ROUND_TRIP));
+    let entries_after = |world: &mut World, lane: u32| {
+        let put = Command::Put(PutRequest::new("k", "v"));
+        let command = Envelope::new(TenantId(2), leader, put).encode();
+        let answer = world.lives[&leader].handle().enqueue(lane, command, None).expect("there is room");
+
+        let last_index = |world: &World| world.lives[&leader].handle().status().last_index;
+        let before = last_index(world);
+        world.life(leader).work_off().expect("the power is there");
+        (answer, last_index(world) - before)
+    };
+
+    let proposed = [PACED_LANE | 1, PACED_LANE | 2, 3].map(|lane| entries_after(&mut world, lane));
+    assert_eq!(proposed.each_ref().map(|(_, entries)| *entries), [1, 0, 1]);
+
+    let last_index = world.lives[&leader].handle().status().last_index + 1;
+    rounds(&mut world, &[], &|world| world.lives[&leader].handle().status().applied_index >= last_index);
 }
 
 /// One of two members is removed, and stops when it hears that this is committed. If the other one

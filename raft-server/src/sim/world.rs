@@ -21,6 +21,7 @@ use super::member::Life;
 use super::planted::is_death;
 use super::violation::Violation;
 use super::watcher::Watcher;
+use crate::PACED_LANE;
 use crate::event::{ChangeRequest, MembersChange, NodeEvent};
 use crate::proposals::pending::PendingProposal;
 use crate::snapshot::SnapshotOffer;
@@ -295,7 +296,8 @@ impl World {
                 }
             }
             730..820 => self.tick(id),
-            820..870 => self.write(id),
+            820..855 => self.write(id),
+            855..870 => self.write_in(TENANT.0 | PACED_LANE, id),
             870..885 => self.ask_for_leases(id),
             885..890 => self.compact(id),
             890..910 => self.watch(id)?,
@@ -498,6 +500,10 @@ impl World {
     }
 
     pub(super) fn write(&mut self, id: u64) {
+        self.write_in(TENANT.0, id);
+    }
+
+    fn write_in(&mut self, lane: u32, id: u64) {
         let number = self.writes.len();
         let value = format!("<value {number}>");
         // Refused if there is no such lease.
@@ -520,7 +526,7 @@ impl World {
             let raise = Envelope::new(TenantId(0), id, raise).encode();
             self.unheard.extend(self.lives[&id].handle().enqueue(TENANT.0, raise, None));
         }
-        if let Ok(answer) = self.lives[&id].handle().enqueue(TENANT.0, command.clone(), None) {
+        if let Ok(answer) = self.lives[&id].handle().enqueue(lane, command.clone(), None) {
             self.writes.push(Write { value, acknowledged_before: self.acknowledged, revision: None });
             self.writing.push(Writing { number, answer, member: id });
             if self.bug == Bug::RetryTooEarly && number.is_multiple_of(50) {
