@@ -41,4 +41,5 @@ pub mod thread_priority;
 pub mod turn_budget;
 pub mod usage;
 pub(crate) mod write_pace;
+mod write_speed;
 pub(crate) mod write_window;

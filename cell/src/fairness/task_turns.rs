@@ -45,7 +45,7 @@ use crate::fairness::pace::{Allowance, Company};
 use crate::fairness::recent_cpu::{LEVELS, MODEST_LEVEL};
 use crate::fairness::turn_budget::TurnBudget;
 use crate::fairness::usage::TenantUse;
-use crate::fairness::write_pace::{WRITER_ACTIVE_FOR, WritePace};
+use crate::fairness::write_pace::{WRITER_ACTIVE_FOR, WriteCost, WritePace};
 use crate::fairness::write_window::{InWindow, WriteWindow};
 
 /// Time for which others are held back after a quiet tenant did something.
@@ -71,7 +71,7 @@ pub struct Turns {
     /// Modest tenants that had a turn, and those that wrote through this member.
     modest_turns: LastActive,
     modest_writes: LastActive,
-    pub(crate) writes: WritePace,
+    writes: WritePace,
     window: WriteWindow,
     held: Mutex<Held>,
 }
@@ -172,9 +172,14 @@ impl Turns {
         used.pace.charge(&self.allowance, time, self.company(used, now), now);
     }
 
-    /// Notes a client's write. Returns whether the write must wait for the window of noisy writers.
+    /// Charges the commands of one apply batch.
+    pub(crate) fn charge_writes(&self, costs: &[WriteCost], now: Instant) {
+        self.writes.charge(costs, self.window.speed(now), now);
+    }
+
+    /// Notes a client's write, which is among its tenant's open ones. Returns whether the write must wait for the window of noisy writers.
     pub(crate) fn paces_write(&self, used: &TenantUse, now: Instant) -> bool {
-        if !self.writes.is_noisy(used.tenant(), now) {
+        if !self.writes.is_noisy(used.tenant(), used.write_lines.open_bytes(), self.window.speed(now), now) {
             if self.is_modest(used, used.recent().level(now), now) {
                 self.modest_writes.note(used.tenant(), now);
             }
@@ -423,7 +428,6 @@ pub mod tests {
 
     use super::*;
     use crate::fairness::recent_cpu::QUIET_NS;
-    use crate::fairness::write_pace::WriteCost;
     use crate::testing::TestCell;
 
     /// Counts wakes.
@@ -615,7 +619,7 @@ pub mod tests {
         for (id, bytes) in [(1, 100 << 20)].into_iter().chain(neighbour) {
             let cost =
                 WriteCost { tenant: TenantId(id), bytes, writes: 1, apply_time: Duration::ZERO, is_reclaim: false };
-            turns.writes.charge(&[cost], turns.started);
+            turns.charge_writes(&[cost], turns.started);
         }
         turns.paces_write(&flood, turns.started)
     }

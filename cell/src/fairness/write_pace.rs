@@ -1,8 +1,10 @@
 //! Tells which tenants write much (docs/design/fairness.md, "The pace of writes").
 //!
 //! `apply` charges each command to its tenant, so every member sees the writes of all members. A
-//! tenant that has used up its [`BURST`] is a *noisy writer*. While a modest tenant is active,
-//! noisy writers share one small window (`write_window.rs`).
+//! tenant has two accounts. Its bytes are charged at the measured speed of the cell
+//! (`write_speed.rs`), and its commands by their work in `apply`. A tenant that has used up the
+//! burst of either is a *noisy writer*. While a modest tenant is active, noisy writers share one
+//! small window (`write_window.rs`).
 //!
 //! What must hold: a tenant that the window holds back never counts as modest. Otherwise two floods
 //! would hold each other back for ever.
@@ -14,10 +16,11 @@ use parking_lot::Mutex;
 use tenure_storage::TenantId;
 
 use crate::fairness::last_active::LastActive;
+use crate::fairness::write_speed::Speed;
 
-/// What a tenant may write for ever without becoming noisy: these bytes, or this part of the time
-/// of `apply`.
-const BYTES_PER_SECOND: u64 = 4 << 20;
+/// What a tenant may use for ever without becoming noisy: this part of the cell's speed, and this
+/// part of the time of `apply`.
+const PART_OF_SPEED: u32 = 32;
 const PART_OF_APPLY: u32 = 16;
 
 /// Least time in which a tenant earns a command. So ordinary commands pay by their number, and only
@@ -39,11 +42,58 @@ const BULK_WRITES_PER_SECOND: u64 = 5_000;
 /// Most time in which a tenant earns the writes of one txn. So one txn leaves a tenant modest.
 const BULK_EARNED_IN_MAX: Duration = Duration::from_secs(1);
 
-/// A tenant may write at once what it earns in this time. That is 16 MiB, or several Helm upgrades.
-const BURST: Duration = Duration::from_secs(4);
+/// Commands come one by one, and others can pass between them. So their burst may be long.
+const COMMANDS: Credit = Credit { burst: Duration::from_secs(4), debt_max: Duration::from_secs(3) };
 
-/// Most that a tenant can owe beyond its burst. So it stops being noisy this long after a flood.
-const DEBT_MAX: Duration = Duration::from_secs(3);
+/// Bytes that are under way hold up everybody. So their burst is 8 ms of the cell's time.
+const BYTES: Credit = Credit { burst: Duration::from_millis(256), debt_max: Duration::from_secs(1) };
+
+/// How far an account may be ahead of the time.
+#[derive(Clone, Copy)]
+struct Credit {
+    /// A tenant may spend at once what it earns in this time.
+    burst: Duration,
+    /// Most that it can owe beyond that. So it stops being noisy this long after a flood.
+    debt_max: Duration,
+}
+
+impl Credit {
+    /// Returns when an account will have earned all that it has spent, after this cost.
+    fn charge(self, earned_at: Instant, cost: Duration, now: Instant) -> Instant {
+        (earned_at.max(now) + cost).min(now + self.burst + self.debt_max)
+    }
+}
+
+/// When a tenant will have earned all that it has written.
+#[derive(Clone, Copy, Debug)]
+struct Account {
+    commands_at: Instant,
+    bytes_at: Instant,
+}
+
+impl Account {
+    fn new(now: Instant) -> Self {
+        Account { commands_at: now, bytes_at: now }
+    }
+
+    fn charged(self, of_commands: Duration, of_bytes: Duration, now: Instant) -> Self {
+        Account {
+            commands_at: COMMANDS.charge(self.commands_at, of_commands, now),
+            bytes_at: BYTES.charge(self.bytes_at, of_bytes, now),
+        }
+    }
+
+    /// Returns the larger of the parts that the tenant has used of its two bursts.
+    fn used_of_burst(self, now: Instant) -> f64 {
+        let of_commands = self.commands_at.saturating_duration_since(now).div_duration_f64(COMMANDS.burst);
+        let of_bytes = self.bytes_at.saturating_duration_since(now).div_duration_f64(BYTES.burst);
+        of_commands.max(of_bytes)
+    }
+}
+
+fn bytes_earned_in(bytes: usize, speed: Speed) -> Duration {
+    speed.time_for(bytes) * PART_OF_SPEED
+}
 
 /// Time for which a modest tenant counts as active after a write. A control plane without any work
 /// still renews its leases more often.
@@ -59,8 +109,8 @@ pub(crate) struct WritePace {
 
 #[derive(Debug)]
 struct Accounts {
-    /// When each tenant will have earned all that it has written. An idle tenant has no entry.
-    earned_at: HashMap<TenantId, Instant>,
+    /// An idle tenant has no entry.
+    of_tenants: HashMap<TenantId, Account>,
     /// The last bulk txn of each tenant that has lately had one.
     bulk_at: HashMap<TenantId, Instant>,
     pruned_at: Instant,
@@ -83,12 +133,11 @@ impl WriteCost {
         self.writes >= BULK_WRITES_MIN
     }
 
-    /// Returns the time in which a tenant earns this cost, while so many tenants write in bulk.
+    /// Returns the time in which a tenant earns this command, while so many tenants write in bulk.
     fn earned_in(self, bulk_tenants: usize) -> Duration {
-        let of_bytes = Duration::from_nanos((self.bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_SECOND);
         let of_apply = self.apply_time.min(APPLY_CHARGE_MAX) * PART_OF_APPLY;
         let of_number = if self.is_bulk() { self.bulk_earned_in(bulk_tenants) } else { COMMAND_EARNED_IN_MIN };
-        of_bytes + of_apply.max(of_number)
+        of_apply.max(of_number)
     }
 
     /// Twenty tenants can fill a member, although each stays within its part of `apply`. So each
@@ -102,14 +151,14 @@ impl WriteCost {
 
 impl Default for WritePace {
     fn default() -> Self {
-        let accounts = Accounts { earned_at: HashMap::new(), bulk_at: HashMap::new(), pruned_at: Instant::now() };
+        let accounts = Accounts { of_tenants: HashMap::new(), bulk_at: HashMap::new(), pruned_at: Instant::now() };
         WritePace { accounts: Mutex::new(accounts), modest_writers: LastActive::default() }
     }
 }
 
 impl WritePace {
     /// Charges the commands of one apply batch.
-    pub(crate) fn charge(&self, costs: &[WriteCost], now: Instant) {
+    pub(crate) fn charge(&self, costs: &[WriteCost], speed: Speed, now: Instant) {
         let mut accounts = self.accounts.lock();
         for of_tenant in costs.chunk_by(|one, next| one.tenant == next.tenant) {
             let tenant = of_tenant[0].tenant;
@@ -118,28 +167,31 @@ impl WritePace {
             }
 
             let of_clients = of_tenant.iter().filter(|cost| !cost.is_reclaim);
-            let cost: Duration = of_clients.map(|cost| cost.earned_in(accounts.bulk_at.len())).sum();
+            let bytes: usize = of_clients.clone().map(|cost| cost.bytes).sum();
+            let of_commands: Duration = of_clients.map(|cost| cost.earned_in(accounts.bulk_at.len())).sum();
             // The cell's own commands are neither a flood nor a neighbour.
-            if tenant == TenantId(0) || cost.is_zero() {
+            if tenant == TenantId(0) || of_commands.is_zero() {
                 continue;
             }
 
-            let earned_at = accounts.earned_at.entry(tenant).or_insert(now);
-            *earned_at = ((*earned_at).max(now) + cost).min(now + BURST + DEBT_MAX);
-            if *earned_at <= now + BURST / 2 {
+            let account = accounts.of_tenants.entry(tenant).or_insert(Account::new(now));
+            *account = account.charged(of_commands, bytes_earned_in(bytes, speed), now);
+            if account.used_of_burst(now) <= 0.5 {
                 self.modest_writers.note(tenant, now);
             }
         }
 
-        if now >= accounts.pruned_at + BURST {
-            accounts.earned_at.retain(|_, earned_at| *earned_at > now);
-            accounts.bulk_at.retain(|_, bulk_at| *bulk_at + BURST > now);
+        if now >= accounts.pruned_at + COMMANDS.burst {
+            accounts.of_tenants.retain(|_, account| account.used_of_burst(now) > 0.0);
+            accounts.bulk_at.retain(|_, bulk_at| *bulk_at + COMMANDS.burst > now);
             accounts.pruned_at = now;
         }
     }
 
-    pub(super) fn is_noisy(&self, tenant: TenantId, now: Instant) -> bool {
-        self.accounts.lock().earned_at.get(&tenant).is_some_and(|earned_at| *earned_at > now + BURST)
+    /// Returns whether the tenant is noisy with these bytes, which `apply` has not charged yet.
+    pub(super) fn is_noisy(&self, tenant: TenantId, open_bytes: usize, speed: Speed, now: Instant) -> bool {
+        let account = self.accounts.lock().of_tenants.get(&tenant).copied().unwrap_or(Account::new(now));
+        account.charged(Duration::ZERO, bytes_earned_in(open_bytes, speed), now).used_of_burst(now) > 1.0
     }
 
     /// Returns whether a tenant that is not noisy wrote lately, through any member.
@@ -155,19 +207,45 @@ mod tests {
     const MIB: usize = 1 << 20;
     const FLOOD: TenantId = TenantId(1);
 
+    /// That of cloud disks, where a tenant earns a megabyte a second.
+    fn cloud() -> Speed {
+        Speed::of(32e6, Duration::from_secs(1))
+    }
+
+    fn is_noisy(pace: &WritePace, tenant: TenantId, now: Instant) -> bool {
+        pace.is_noisy(tenant, 0, cloud(), now)
+    }
+
     fn write(pace: &WritePace, tenant: TenantId, bytes: usize, now: Instant) {
-        pace.charge(&[WriteCost { tenant, bytes, writes: 1, apply_time: Duration::ZERO, is_reclaim: false }], now);
+        pace.charge(
+            &[WriteCost { tenant, bytes, writes: 1, apply_time: Duration::ZERO, is_reclaim: false }],
+            cloud(),
+            now,
+        );
     }
 
     #[test]
-    fn a_helm_upgrade_is_no_flood_and_a_flood_is_soon_forgiven() {
+    fn a_burst_is_noisy_before_it_is_applied_and_a_flood_is_soon_forgiven() {
         let (pace, now) = (WritePace::default(), Instant::now());
-        (0..15).for_each(|_| write(&pace, FLOOD, MIB, now));
-        assert!(!pace.is_noisy(FLOOD, now));
+        assert!(!pace.is_noisy(FLOOD, 10 * 20_000, cloud(), now), "ten pods");
+        assert!(pace.is_noisy(FLOOD, MIB, cloud(), now));
 
         (0..1_000).for_each(|_| write(&pace, FLOOD, MIB, now));
-        assert!(pace.is_noisy(FLOOD, now));
-        assert!(!pace.is_noisy(FLOOD, now + DEBT_MAX));
+        assert!(is_noisy(&pace, FLOOD, now));
+        assert!(!is_noisy(&pace, FLOOD, now + BYTES.debt_max));
+    }
+
+    #[test]
+    fn the_same_rate_is_a_flood_on_slow_hardware_and_none_on_fast() {
+        let is_flood_at = |bytes_per_second: f64| {
+            let (pace, began) = (WritePace::default(), Instant::now());
+            let speed = Speed::of(bytes_per_second, Duration::from_secs(1));
+            let cost =
+                WriteCost { tenant: FLOOD, bytes: 20_000, writes: 1, apply_time: Duration::ZERO, is_reclaim: false };
+            (0..1_000).for_each(|write| pace.charge(&[cost], speed, began + Duration::from_millis(5) * write));
+            pace.is_noisy(FLOOD, cost.bytes, speed, began + Duration::from_secs(5))
+        };
+        assert_eq!([32e6, 300e6].map(is_flood_at), [true, false]);
     }
 
     #[test]
@@ -175,17 +253,17 @@ mod tests {
         let (pace, now) = (WritePace::default(), Instant::now());
         let cost =
             WriteCost { tenant: FLOOD, bytes: 10, writes: 1, apply_time: Duration::from_secs(1), is_reclaim: false };
-        pace.charge(&[WriteCost { is_reclaim: true, ..cost }; 100], now);
-        pace.charge(&[cost], now);
-        assert!(!pace.is_noisy(FLOOD, now), "neither reclaims nor one stall are a flood");
-        pace.charge(&[cost; 12], now);
-        assert!(pace.is_noisy(FLOOD, now));
+        pace.charge(&[WriteCost { is_reclaim: true, ..cost }; 100], cloud(), now);
+        pace.charge(&[cost], cloud(), now);
+        assert!(!is_noisy(&pace, FLOOD, now), "neither reclaims nor one stall are a flood");
+        pace.charge(&[cost; 12], cloud(), now);
+        assert!(is_noisy(&pace, FLOOD, now));
     }
 
     /// Charges a minute of equal writes. Returns its end.
     fn write_for_a_minute(pace: &WritePace, cost: WriteCost, per_second: u32, began: Instant) -> Instant {
         for write in 0..60 * per_second {
-            pace.charge(&[cost], began + Duration::from_secs(1) * write / per_second);
+            pace.charge(&[cost], cloud(), began + Duration::from_secs(1) * write / per_second);
         }
         began + Duration::from_secs(60)
     }
@@ -206,7 +284,7 @@ mod tests {
         let cost =
             WriteCost { tenant: FLOOD, bytes: 256, writes: 1, apply_time: Duration::from_micros(5), is_reclaim: false };
         let end = write_for_a_minute(&pace, cost, 1_200, Instant::now());
-        assert!(pace.is_noisy(FLOOD, end));
+        assert!(is_noisy(&pace, FLOOD, end));
     }
 
     /// Charges a minute in which each of the tenants writes 1,000 keys a second in bulk, beside a
@@ -220,11 +298,11 @@ mod tests {
             now += Duration::from_millis(100);
             // Paced txns come one by one.
             for id in 1..=tenants {
-                pace.charge(&[cost(id, 100)], now);
+                pace.charge(&[cost(id, 100)], cloud(), now);
             }
-            pace.charge(&[cost(1_000, 1); 9], now);
+            pace.charge(&[cost(1_000, 1); 9], cloud(), now);
         }
-        assert!(!pace.is_noisy(TenantId(1_000), now) && pace.has_modest_writer_beside(FLOOD, now));
+        assert!(!is_noisy(pace, TenantId(1_000), now) && pace.has_modest_writer_beside(FLOOD, now));
         now
     }
 
@@ -232,10 +310,10 @@ mod tests {
     fn tenants_with_bulk_txns_are_noisy_together_although_each_is_within_its_part() {
         let pace = WritePace::default();
         let end = write_in_bulk(&pace, 20, Instant::now());
-        assert!((1..=20).all(|id| pace.is_noisy(TenantId(id), end)));
+        assert!((1..=20).all(|id| is_noisy(&pace, TenantId(id), end)));
 
         let end = write_in_bulk(&pace, 1, end);
-        assert!(!pace.is_noisy(FLOOD, end));
+        assert!(!is_noisy(&pace, FLOOD, end));
         assert_eq!(pace.accounts.lock().bulk_at.len(), 1);
     }
 
@@ -246,8 +324,8 @@ mod tests {
 
         let tenant = TenantId(2_000);
         let cost = WriteCost { tenant, bytes: 100, writes: 128, apply_time: Duration::ZERO, is_reclaim: false };
-        pace.charge(&[cost], end);
-        assert!(pace.accounts.lock().earned_at[&tenant] <= end + BURST / 2);
+        pace.charge(&[cost], cloud(), end);
+        assert!(pace.accounts.lock().of_tenants[&tenant].used_of_burst(end) <= 0.5);
     }
 
     #[test]
@@ -260,7 +338,7 @@ mod tests {
         write(&pace, TenantId(17), 100, now);
         assert!(pace.has_modest_writer_beside(FLOOD, now));
 
-        write(&pace, FLOOD, 100, now + 2 * BURST);
-        assert_eq!(pace.accounts.lock().earned_at.len(), 1);
+        write(&pace, FLOOD, 100, now + 2 * COMMANDS.burst);
+        assert_eq!(pace.accounts.lock().of_tenants.len(), 1);
     }
 }

@@ -10,10 +10,14 @@
 //!   quiet writes find the log idle.
 //! - A large write also waits while the engine flushes (`flush_wait.rs`).
 //!
+//! The window's writes also show the [`Speed`] of the cell's bottleneck, be it the processors, a
+//! disk or a link. That speed decides who is a noisy writer (`write_pace.rs`).
+//!
 //! What must hold: noisy writers take turns, however many writes each has waiting. A tenant's small
 //! writes, such as the renewals of its leases, never queue behind its own large ones.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +26,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::fairness::flush_wait::{FlushWait, Flushes};
+use crate::fairness::write_speed::{MeasuredSpeed, Speed};
 
 /// The least and the largest window. A write that is larger than the window goes alone.
 const WINDOW_BYTES_MIN: f64 = (64 << 10) as f64;
@@ -51,7 +56,7 @@ const FASTEST_KEPT_FOR: Duration = Duration::from_secs(10);
 const EVEN_PAUSE_BYTES: f64 = (32 << 10) as f64;
 
 /// Most time of a write that counts. A write that took longer has met an election or a stall.
-const WORK_MAX: Duration = Duration::from_millis(50);
+const WORK_MAX: Duration = Duration::from_millis(200);
 
 /// The precision of timers. The next pause makes up for a timer that was so late.
 const TIMER_STEP: Duration = Duration::from_millis(2);
@@ -62,6 +67,7 @@ pub(crate) struct WriteWindow {
     permits: Semaphore,
     pace: Mutex<Pace>,
     flush_wait: FlushWait,
+    speed: MeasuredSpeed,
 }
 
 #[derive(Debug)]
@@ -75,7 +81,23 @@ struct Pace {
 
 /// One tenant's waiting writes. The budget of requests bounds them.
 #[derive(Debug, Default)]
-pub(crate) struct WriteLines(OnceLock<Box<Lines>>);
+pub(crate) struct WriteLines {
+    /// Bytes of the writes that have come to this member, and are not answered yet.
+    open_bytes: AtomicUsize,
+    lines: OnceLock<Box<Lines>>,
+}
+
+/// Counts a write among the open ones of its tenant, until it is dropped.
+pub(crate) struct OpenWrite<'a> {
+    of_tenant: &'a AtomicUsize,
+    bytes: usize,
+}
+
+impl Drop for OpenWrite<'_> {
+    fn drop(&mut self) {
+        self.of_tenant.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
 
 #[derive(Debug)]
 struct Lines {
@@ -91,6 +113,15 @@ impl WriteLines {
         bytes > SMALL_BYTES_MAX
     }
 
+    pub(crate) fn open(&self, bytes: usize) -> OpenWrite<'_> {
+        self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
+        OpenWrite { of_tenant: &self.open_bytes, bytes }
+    }
+
+    pub(super) fn open_bytes(&self) -> usize {
+        self.open_bytes.load(Ordering::Relaxed)
+    }
+
     /// Waits until the tenant has few enough large writes under way.
     pub(crate) async fn admit_large(&self, bytes: usize) -> SemaphorePermit<'_> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(LARGE_BYTES_MAX);
@@ -98,7 +129,7 @@ impl WriteLines {
     }
 
     fn lines(&self) -> &Lines {
-        self.0.get_or_init(|| {
+        self.lines.get_or_init(|| {
             Box::new(Lines {
                 large_bytes: Semaphore::new(LARGE_BYTES_MAX as usize),
                 small_to_window: Semaphore::new(PERMITS as usize),
@@ -114,6 +145,7 @@ impl Default for WriteWindow {
             permits: Semaphore::new(PERMITS as usize),
             pace: Mutex::new(Pace::begin(Instant::now())),
             flush_wait: FlushWait::default(),
+            speed: MeasuredSpeed::default(),
         }
     }
 }
@@ -145,8 +177,26 @@ impl WriteWindow {
             self.flush_wait.wait(engine).await;
         }
 
-        let cycle = cycle_of(cost_bytes);
-        InWindow { window: self, share, cycle, entered_at: Instant::now(), _of_window: of_window, _of_line: of_line }
+        InWindow {
+            window: self,
+            share,
+            cycle: cycle_of(cost_bytes),
+            window_bytes: self.filled_bytes().max(cost_bytes as f64),
+            entered_at: Instant::now(),
+            _of_window: of_window,
+            _of_line: of_line,
+        }
+    }
+
+    pub(super) fn speed(&self, now: std::time::Instant) -> Speed {
+        self.speed.at(now)
+    }
+
+    /// Returns the bytes of the writes that are in the window. Fewer than the least window are
+    /// taken to need the same time.
+    fn filled_bytes(&self) -> f64 {
+        let free = self.permits.available_permits() as f64 / f64::from(PERMITS);
+        (self.pace.lock().window_bytes * (1.0 - free)).max(WINDOW_BYTES_MIN)
     }
 
     fn end_of_pause(&self) -> Option<Instant> {
@@ -210,6 +260,8 @@ pub(crate) struct InWindow<'a> {
     /// The part of the window that the write has.
     share: f64,
     cycle: f64,
+    /// The bytes that share the write's time, its own included.
+    window_bytes: f64,
     entered_at: Instant,
     _of_window: SemaphorePermit<'a>,
     _of_line: SemaphorePermit<'a>,
@@ -217,7 +269,9 @@ pub(crate) struct InWindow<'a> {
 
 impl Drop for InWindow<'_> {
     fn drop(&mut self) {
-        self.window.pace.lock().after_write(self.share, self.cycle, self.entered_at, Instant::now());
+        let now = Instant::now();
+        self.window.pace.lock().after_write(self.share, self.cycle, self.entered_at, now);
+        self.window.speed.learn(Speed::of(self.window_bytes, now - self.entered_at), self.share, now.into_std());
     }
 }
 

@@ -151,7 +151,7 @@ pub(crate) struct TenantParts {
 
 /// What a command holds while it is under way.
 struct Admitted<'a> {
-    _in_window: Option<InWindow<'a>>,
+    in_window: Option<InWindow<'a>>,
     _of_large: Option<SemaphorePermit<'a>>,
 }
 
@@ -215,6 +215,7 @@ impl Inner {
     ) -> Result<Outcome, CellError> {
         let operations_bytes = further_operations_bytes(&command);
         let (envelope, lane, cost_bytes) = self.wrap(tenant, caller, command)?;
+        let _open = used.map(|used| used.write_lines.open(envelope.len()));
         let mut admitted = match used {
             Some(used)
                 if WriteLines::is_large(envelope.len()) || self.turns.paces_write(used, std::time::Instant::now()) =>
@@ -223,6 +224,9 @@ impl Inner {
             }
             Some(_) | None => None,
         };
+
+        let is_paced = admitted.as_ref().is_some_and(|admitted| admitted.in_window.is_some());
+        let lane = if is_paced { lane | raft::PACED_LANE } else { lane };
 
         let deadline = Instant::now() + self.request_timeout;
         loop {
@@ -245,13 +249,13 @@ impl Inner {
         cost_bytes: usize,
     ) -> Result<Admitted<'a>, CellError> {
         let admitted = async {
-            let mut admitted = Admitted { _of_large: None, _in_window: None };
+            let mut admitted = Admitted { _of_large: None, in_window: None };
             if WriteLines::is_large(bytes) {
                 admitted._of_large = Some(used.write_lines.admit_large(bytes).await);
             }
             // Asked only now, because the writes before may have made the tenant noisy.
             if self.turns.paces_write(used, std::time::Instant::now()) {
-                admitted._in_window = Some(self.turns.line_up_write(used, cost_bytes, self).await);
+                admitted.in_window = Some(self.turns.line_up_write(used, cost_bytes, self).await);
             }
             admitted
         };

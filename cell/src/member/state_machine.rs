@@ -217,7 +217,7 @@ impl raft::StateMachine for CellStateMachine {
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
         })?;
 
-        self.turns.writes.charge(&self.costs, began);
+        self.turns.charge_writes(&self.costs, began);
         self.background.reclaimer.count_writes(self.costs.iter().map(|cost| cost.writes).sum());
         answers.truncate(applied);
         Ok(answers)
