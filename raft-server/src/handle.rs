@@ -286,6 +286,18 @@ impl<R: Send + 'static> Handle<R> {
         self.shared.spilled_bytes_max.store(copy_bytes.min(spare_bytes), Ordering::Relaxed);
     }
 
+    /// Internal. Removes the snapshot that this member offers, because the disk needs the room of
+    /// its files. A member that still needs one is offered a new one. Returns whether there was
+    /// one. Blocks.
+    #[doc(hidden)]
+    pub fn withdraw_snapshot(&self) -> bool {
+        let had_one = self.shared.outgoing.at().is_some();
+        if had_one {
+            self.shared.outgoing.set(None);
+        }
+        had_one
+    }
+
     /// Internal. Begins a new file of the log, unless no entry was appended since the last seal of
     /// this run. Returns an index for [`Handle::purge_log`]: the older files hold no entry of the
     /// log after it. That entry need not be committed. Blocks.

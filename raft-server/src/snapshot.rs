@@ -21,9 +21,9 @@
 //! the snapshot again.
 //!
 //! Limits: one outgoing and one incoming snapshot at a time. An outgoing one is removed after
-//! [`IDLE_TICKS`] without a member that needs it. While it is offered, the log keeps the entries
-//! after it, by the rule of `node/truncation.rs`. The incoming part of a snapshot is kept until
-//! another one is offered or none is needed.
+//! [`IDLE_TICKS`] without a member that needs it, or when the layer above withdraws it. While it is
+//! offered, the log keeps the entries after it, by the rule of `node/truncation.rs`. The incoming
+//! part of a snapshot is kept until another one is offered or none is needed.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};

@@ -53,6 +53,12 @@ async fn look(cell: &Arc<Inner>) {
         cell.raft.allow_appends(cell.disk.allowed_append_bytes());
         cell.raft.note_sizes(cell.store.engine().disk_bytes(), cell.disk.spare_bytes());
         cell.peers.keep_free(cell.disk.snapshot_kept_bytes());
+
+        let pinned_bytes = cell.store.engine().backlog().pinned_bytes;
+        if cell.disk.needs_pinned(pinned_bytes) && cell.raft.withdraw_snapshot() {
+            tracing::warn!(pinned_bytes, "withdraw a raft snapshot, because the disk needs the room of its files");
+        }
+
         drop(cell);
         drop(compacting);
     });

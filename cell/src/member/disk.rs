@@ -150,6 +150,13 @@ impl Disk {
         self.reserve_bytes() / 3
     }
 
+    /// Returns whether a raft snapshot for another member must give up these replaced files. They
+    /// would otherwise take the reserve, in which the engine frees dead values. A few are left to
+    /// the snapshot, because a full cell must still be able to copy itself to larger disks.
+    pub(crate) fn needs_pinned(&self, pinned_bytes: u64) -> bool {
+        self.free_bytes() < self.reserve_bytes() && pinned_bytes > self.reserve_bytes() / 3
+    }
+
     /// Returns the time until the next look.
     pub(crate) fn look_period(&self) -> Duration {
         let is_near = !self.is_full() && self.spare_bytes() < NEAR_BYTES;

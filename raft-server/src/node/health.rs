@@ -94,9 +94,11 @@ impl<R: Send + 'static> Node<R> {
 
         let snapshots = &self.snapshots;
         let awaits_snapshot = snapshots.fetching.is_some() || self.health.leader_note_heard().is_making_snapshot;
+        let was_offered = snapshots.fetching.is_some() || snapshots.part.is_some();
+        let lacks_room = self.append_paused() || (was_offered && self.transport.lacks_room_to_fetch());
         Some(match self.health.stall()? {
             Stall::Log if snapshots.installing.is_some() => Stall::Apply,
-            Stall::Receive if self.append_paused() => Stall::Space,
+            Stall::Receive if lacks_room => Stall::Space,
             Stall::Receive if awaits_snapshot && snapshots.part.is_none() => Stall::Snapshot,
             stall @ (Stall::Log
             | Stall::Apply

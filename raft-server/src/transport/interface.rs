@@ -59,6 +59,12 @@ pub trait Transport: Send {
         0
     }
 
+    /// Internal. Returns whether the disk had no room for the snapshot that was last fetched.
+    #[doc(hidden)]
+    fn lacks_room_to_fetch(&self) -> bool {
+        false
+    }
+
     /// Starts to fetch a snapshot, and reports the end with
     /// [`Handle::snapshot_fetched`](crate::Handle::snapshot_fetched). Of several offers the last
     /// one counts. Must not block.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -71,5 +72,37 @@ func TestAMemberCatchesUpOnlyAsFarAsItsDiskAllows(t *testing.T) {
 	harness.Await(t, "its advice", func() bool {
 		short.mustBeSound()
 		return short.Says("the disk is full, and")
+	})
+}
+
+// A raft snapshot shares the engine's files. The leader keeps offering it to a member without room.
+func TestASnapshotThatNobodyFetchesKeepsNoDeletedValues(t *testing.T) {
+	skipWithoutMounts(t)
+	const storedMB, leftBytes = 300, 90 * mib
+	cluster, members := startCell(t, 1, nil)
+	leader, client := members[0], dial(t, members[0].Endpoint())
+	for marker := range uint64(storedMB) {
+		harness.Must(t, putMegabyte(t, client, marker))
+	}
+
+	learner := &member{Member: cluster.NewMember(), t: t, volume: newVolume(t)}
+	learner.DataDir = filepath.Join(learner.volume.dir, "data")
+	learner.leaveFree(200 * mib)
+	harness.Await(t, "a learner", func() bool {
+		_, err := client.MemberAddAsLearner(t.Context(), []string{learner.PeerURL})
+		return err == nil || errors.Is(err, rpctypes.ErrPeerURLExist)
+	})
+	learner.LaunchJoining()
+	harness.Await(t, "its refusal of the snapshot", func() bool { return learner.Says("the disk has no room") })
+	harness.Await(t, "its advice", func() bool { return learner.Says("free space on its disk") })
+
+	leader.leaveFree(leftBytes)
+	deleted, err := client.Delete(t.Context(), "large")
+	harness.Must(t, err)
+	_, err = client.Compact(t.Context(), deleted.Header.Revision)
+	harness.Must(t, err)
+	harness.Await(t, "the room of the deleted values", func() bool {
+		leader.mustBeSound()
+		return leader.volume.freeBytes() > leftBytes+storedMB*mib*2/3
 	})
 }

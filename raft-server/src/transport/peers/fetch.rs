@@ -341,7 +341,9 @@ pub(super) async fn attempt(
             continue;
         }
         // Other work of the member uses the disk meanwhile.
-        check_room(&offer.path, rest_bytes, registry.kept_free_bytes.load(Ordering::Relaxed))?;
+        let room = check_room(&offer.path, rest_bytes, registry.kept_free_bytes.load(Ordering::Relaxed));
+        registry.lacks_room.store(matches!(room, Err(AttemptError::NoRoom { .. })), Ordering::Relaxed);
+        room?;
 
         let mut file = ReceivedFile::open(&offer.path.join(name)).await.map_err(own)?;
         if file.bytes < *length {

@@ -44,6 +44,7 @@ impl Peers {
             fetching: Mutex::new(None),
             queue_bytes_max: AtomicUsize::new(super::registry::QUEUE_BYTES_MAX),
             kept_free_bytes: KEPT_FREE_BYTES.into(),
+            lacks_room: false.into(),
         }))
     }
 
@@ -236,6 +237,10 @@ impl Transport for PeerTransport {
 
     fn flow_to(&self, member_id: u64) -> u64 {
         self.0.0.members.read().get(&member_id).map_or(0, |peer| peer.bulk().flow.ended_waits())
+    }
+
+    fn lacks_room_to_fetch(&self) -> bool {
+        self.0.0.lacks_room.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     fn fetch(&mut self, offer: SnapshotOffer) {

@@ -1,7 +1,7 @@
 //! The other members as this one knows them, and the queues of messages to them.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -54,6 +54,8 @@ pub(super) struct PeerRegistry {
     pub(super) queue_bytes_max: AtomicUsize,
     /// Bytes of the disk that the fetch of a snapshot leaves free.
     pub(super) kept_free_bytes: AtomicU64,
+    /// The last fetch was given up to leave those bytes free.
+    pub(super) lacks_room: AtomicBool,
 }
 
 impl PeerRegistry {
