@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"math/rand/v2"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -49,7 +51,7 @@ func (s *storm) fillDisks(c *cell) *job {
 		if err := errors.Join(hogErr, heirErr); err != nil {
 			return err
 		}
-		return s.onSmallVolumes(ctx, c, func() error { return s.inherit(ctx, hog, heir) })
+		return s.onSmallVolumes(ctx, c, func(limit *roomLimit) error { return s.inherit(ctx, hog, heir, limit) })
 	}
 	// Each attempt has new tenants, because the volumes do not stay small between two attempts.
 	attempt := func(ctx context.Context) error { return inTurn(ctx, deleteAll, fill) }
@@ -66,7 +68,7 @@ func inTurn(ctx context.Context, steps ...step) error {
 }
 
 // inherit lets two tenants take turns, so that they share their files as tenants do.
-func (s *storm) inherit(ctx context.Context, hog, heir *tenant) error {
+func (s *storm) inherit(ctx context.Context, hog, heir *tenant, limit *roomLimit) error {
 	// A member near its reserve refuses writes for moments, and one that frees room does so for
 	// longer.
 	const fullFor = 3 * time.Second
@@ -78,7 +80,9 @@ func (s *storm) inherit(ctx context.Context, hog, heir *tenant) error {
 		var bytes int64
 		bytes, err = n.grow(ctx, random, fullFor)
 		written[n] += bytes
+		limit.lower(bytes)
 	}
+	limit.lift()
 	if ctx.Err() != nil || !errors.Is(err, rpctypes.ErrNoSpace) {
 		return fmt.Errorf("fill the disks: %w", err)
 	}
@@ -139,13 +143,24 @@ func (s *storm) roomBytes() int64 {
 	return max(byForm[int64](s.settings, 32, 128)*mib, s.site.StoredBytes/20)
 }
 
+// roomLimit is the most that a volume may have beyond its files and its reserve. An old member
+// frees gigabytes of dead values once its volume is small, and filling those would take an hour. So
+// another program takes such room until the disks are full.
+type roomLimit struct{ bytes atomic.Int64 }
+
+func (l *roomLimit) lower(bytes int64) { l.bytes.Store(max(0, l.bytes.Load()-bytes)) }
+
+func (l *roomLimit) lift() { l.bytes.Store(math.MaxInt64 / 2) }
+
 // onSmallVolumes calls a function while the members of a cell have little room.
-func (s *storm) onSmallVolumes(ctx context.Context, c *cell, call func() error) error {
+func (s *storm) onSmallVolumes(ctx context.Context, c *cell, call func(*roomLimit) error) error {
 	ctx, end := context.WithCancel(ctx)
 	var measuring sync.WaitGroup
 	defer measuring.Wait()
 	defer end()
 
+	limit := &roomLimit{}
+	limit.bytes.Store(2 * s.roomBytes())
 	for _, m := range c.members {
 		var reserveBytes int64
 		err := s.repeating(func(context.Context) error {
@@ -160,17 +175,20 @@ func (s *storm) onSmallVolumes(ctx context.Context, c *cell, call func() error) 
 		m.space.Lock()
 		measuring.Go(func() {
 			defer m.space.Unlock()
-			m.keepVolume(ctx, usedBytes(m.DataDir)+reserveBytes+s.roomBytes())
+			freeBytesMax := func() int64 { return reserveBytes + limit.bytes.Load() }
+			m.keepVolume(ctx, usedBytes(m.DataDir)+reserveBytes+s.roomBytes(), freeBytesMax)
 		})
 	}
-	return call()
+	return call(limit)
 }
 
 // keepVolume tells the member its free space, until the context ends. The member must leave some.
-func (m *member) keepVolume(ctx context.Context, volumeBytes int64) {
+func (m *member) keepVolume(ctx context.Context, volumeBytes int64, freeBytesMax func() int64) {
 	defer m.Faults.AllBytes()
 	for goesOn := true; goesOn; goesOn = load.Rest(ctx, 50*time.Millisecond) {
-		freeBytes := volumeBytes - usedBytes(m.DataDir)
+		takenBytes := usedBytes(m.DataDir)
+		volumeBytes = min(volumeBytes, takenBytes+freeBytesMax())
+		freeBytes := volumeBytes - takenBytes
 		if freeBytes <= 0 {
 			m.s.violate("bounds", fmt.Errorf("%s has taken the last byte of its volume of %d MiB", m.Name, volumeBytes/mib))
 			return

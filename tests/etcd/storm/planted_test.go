@@ -140,7 +140,8 @@ func (s *storm) plantLastByte() {
 	m := s.cells[0].members[0]
 	volumeBytes := usedBytes(m.DataDir) + 10*mib
 	defer m.leak(100 * mib)()
-	s.finds("upkeep fills a volume", s.violationAfter(func() { m.keepVolume(s.ctx, volumeBytes) }), "has taken the last byte")
+	keep := func() { m.keepVolume(s.ctx, volumeBytes, func() int64 { return volumeBytes }) }
+	s.finds("upkeep fills a volume", s.violationAfter(keep), "has taken the last byte")
 }
 
 func (s *storm) plantWrongCopies() {
