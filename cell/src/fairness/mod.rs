@@ -32,6 +32,7 @@ pub mod flush_wait;
 mod last_active;
 pub mod limits;
 pub mod memory;
+mod open_writes;
 pub(crate) mod pace;
 pub(crate) mod read_pool;
 pub(crate) mod recent_cpu;

@@ -177,9 +177,10 @@ impl Turns {
         self.writes.charge(costs, self.window.speed(now), now);
     }
 
-    /// Notes a client's write, which is among its tenant's open ones. Returns whether the write must wait for the window of noisy writers.
-    pub(crate) fn paces_write(&self, used: &TenantUse, now: Instant) -> bool {
-        if !self.writes.is_noisy(used.tenant(), used.write_lines.open_bytes(), self.window.speed(now), now) {
+    /// Notes a client's write. Returns whether the write must wait for the window of noisy writers.
+    pub(crate) fn paces_write(&self, used: &TenantUse, bytes: usize, now: Instant) -> bool {
+        let uncharged_bytes = used.write_lines.unpaced.bytes() + bytes;
+        if !self.writes.is_noisy(used.tenant(), uncharged_bytes, self.window.speed(now), now) {
             if self.is_modest(used, used.recent().level(now), now) {
                 self.modest_writes.note(used.tenant(), now);
             }
@@ -196,11 +197,12 @@ impl Turns {
     pub(crate) async fn line_up_write<'a>(
         &'a self,
         used: &'a TenantUse,
+        bytes: usize,
         cost_bytes: usize,
         engine: &impl Flushes,
     ) -> InWindow<'a> {
         used.pace.rests.fetch_add(1, Ordering::Relaxed);
-        self.window.enter(&used.write_lines, cost_bytes, engine).await
+        self.window.enter(&used.write_lines, bytes, cost_bytes, engine).await
     }
 
     /// Takes a place for a task that needs nothing else to become ready. If none is free, the task
@@ -612,7 +614,7 @@ pub mod tests {
         }
     }
 
-    /// Returns whether the writes of tenant 1 wait after 100 MiB, if this neighbour has written.
+    /// Returns whether the writes of tenant 1 of 1 MiB wait after 100 MiB, if this neighbour has written.
     fn is_flood_paced(neighbour: Option<(u32, usize)>, profile: &Profile) -> bool {
         let (turns, flood) = (Turns::with_places(4), TenantUse::of(TenantId(1)));
         flood.pace.follow(profile);
@@ -621,7 +623,7 @@ pub mod tests {
                 WriteCost { tenant: TenantId(id), bytes, writes: 1, apply_time: Duration::ZERO, is_reclaim: false };
             turns.charge_writes(&[cost], turns.started);
         }
-        turns.paces_write(&flood, turns.started)
+        turns.paces_write(&flood, 1 << 20, turns.started)
     }
 
     #[test]

@@ -48,6 +48,10 @@ const COMMANDS: Credit = Credit { burst: Duration::from_secs(4), debt_max: Durat
 /// Bytes that are under way hold up everybody. So their burst is 8 ms of the cell's time.
 const BYTES: Credit = Credit { burst: Duration::from_millis(256), debt_max: Duration::from_secs(1) };
 
+/// Most that the bytes of one command are charged. A larger value waits for the window by its own
+/// size. So one Secret of Helm does not send its tenant's pods and leases there too.
+const BYTES_CHARGE_MAX: Duration = Duration::from_millis(128);
+
 /// How far an account may be ahead of the time.
 #[derive(Clone, Copy)]
 struct Credit {
@@ -69,17 +73,20 @@ impl Credit {
 struct Account {
     commands_at: Instant,
     bytes_at: Instant,
+    /// Until then the tenant is nobody's reason to wait, because it has lately written much.
+    busy_until: Instant,
 }
 
 impl Account {
     fn new(now: Instant) -> Self {
-        Account { commands_at: now, bytes_at: now }
+        Account { commands_at: now, bytes_at: now, busy_until: now }
     }
 
     fn charged(self, of_commands: Duration, of_bytes: Duration, now: Instant) -> Self {
         Account {
             commands_at: COMMANDS.charge(self.commands_at, of_commands, now),
             bytes_at: BYTES.charge(self.bytes_at, of_bytes, now),
+            ..self
         }
     }
 
@@ -103,7 +110,7 @@ pub(super) const WRITER_ACTIVE_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct WritePace {
     accounts: Mutex<Accounts>,
-    /// Tenants that wrote with more than half of their burst left.
+    /// Tenants that wrote, and have long had more than half of their burst left.
     modest_writers: LastActive,
 }
 
@@ -167,7 +174,7 @@ impl WritePace {
             }
 
             let of_clients = of_tenant.iter().filter(|cost| !cost.is_reclaim);
-            let bytes: usize = of_clients.clone().map(|cost| cost.bytes).sum();
+            let of_values = of_clients.clone().map(|cost| bytes_earned_in(cost.bytes, speed).min(BYTES_CHARGE_MAX));
             let of_commands: Duration = of_clients.map(|cost| cost.earned_in(accounts.bulk_at.len())).sum();
             // The cell's own commands are neither a flood nor a neighbour.
             if tenant == TenantId(0) || of_commands.is_zero() {
@@ -175,23 +182,25 @@ impl WritePace {
             }
 
             let account = accounts.of_tenants.entry(tenant).or_insert(Account::new(now));
-            *account = account.charged(of_commands, bytes_earned_in(bytes, speed), now);
-            if account.used_of_burst(now) <= 0.5 {
+            *account = account.charged(of_commands, of_values.sum(), now);
+            if account.used_of_burst(now) >= 0.5 {
+                account.busy_until = now + WRITER_ACTIVE_FOR;
+            } else if now >= account.busy_until {
                 self.modest_writers.note(tenant, now);
             }
         }
 
         if now >= accounts.pruned_at + COMMANDS.burst {
-            accounts.of_tenants.retain(|_, account| account.used_of_burst(now) > 0.0);
+            accounts.of_tenants.retain(|_, account| account.used_of_burst(now) > 0.0 || account.busy_until > now);
             accounts.bulk_at.retain(|_, bulk_at| *bulk_at + COMMANDS.burst > now);
             accounts.pruned_at = now;
         }
     }
 
     /// Returns whether the tenant is noisy with these bytes, which `apply` has not charged yet.
-    pub(super) fn is_noisy(&self, tenant: TenantId, open_bytes: usize, speed: Speed, now: Instant) -> bool {
+    pub(super) fn is_noisy(&self, tenant: TenantId, uncharged_bytes: usize, speed: Speed, now: Instant) -> bool {
         let account = self.accounts.lock().of_tenants.get(&tenant).copied().unwrap_or(Account::new(now));
-        account.charged(Duration::ZERO, bytes_earned_in(open_bytes, speed), now).used_of_burst(now) > 1.0
+        account.charged(Duration::ZERO, bytes_earned_in(uncharged_bytes, speed), now).used_of_burst(now) > 1.0
     }
 
     /// Returns whether a tenant that is not noisy wrote lately, through any member.
@@ -233,6 +242,25 @@ mod tests {
         (0..1_000).for_each(|_| write(&pace, FLOOD, MIB, now));
         assert!(is_noisy(&pace, FLOOD, now));
         assert!(!is_noisy(&pace, FLOOD, now + BYTES.debt_max));
+    }
+
+    #[test]
+    fn one_large_value_leaves_its_tenants_other_writes_unpaced() {
+        let (pace, now) = (WritePace::default(), Instant::now());
+        write(&pace, FLOOD, MIB, now);
+        assert!(!pace.is_noisy(FLOOD, 5 * 20_000, cloud(), now));
+    }
+
+    // Each of many floods gets so little of the window that its account recovers between its turns.
+    #[test]
+    fn a_flood_that_waits_long_for_its_turns_is_no_modest_neighbour() {
+        let (pace, now) = (WritePace::default(), Instant::now());
+        write(&pace, TenantId(2), MIB, now);
+        write(&pace, TenantId(2), 20_000, now + WRITER_ACTIVE_FOR / 2);
+        assert!(!pace.has_modest_writer_beside(FLOOD, now + WRITER_ACTIVE_FOR / 2));
+
+        write(&pace, TenantId(2), 20_000, now + WRITER_ACTIVE_FOR);
+        assert!(pace.has_modest_writer_beside(FLOOD, now + WRITER_ACTIVE_FOR));
     }
 
     #[test]

@@ -13,7 +13,7 @@ const FIRST_GUESS: Speed = Speed { bytes_per_second: 32e6 };
 
 /// A slower window has met an election or a stall. If that counted, ordinary control planes would
 /// be noisy, and nobody would be left to protect.
-const SLOWEST: Speed = Speed { bytes_per_second: 8e6 };
+const SLOWEST: Speed = Speed { bytes_per_second: 16e6 };
 
 /// Time after which a speed that no write has confirmed is forgotten.
 const KEPT_FOR: Duration = Duration::from_secs(10);
@@ -71,8 +71,8 @@ mod tests {
     #[test]
     fn the_speed_follows_the_writes_but_no_stall_and_no_refusal() {
         assert_eq!(ms_for_a_megabyte_after(30, Duration::from_millis(3)), 3);
-        assert_eq!(ms_for_a_megabyte_after(30, Duration::from_millis(80)), 80);
-        assert_eq!(ms_for_a_megabyte_after(30, Duration::from_secs(7)), 125);
+        assert_eq!(ms_for_a_megabyte_after(30, Duration::from_millis(50)), 50);
+        assert_eq!(ms_for_a_megabyte_after(30, Duration::from_secs(7)), 62);
         assert_eq!(ms_for_a_megabyte_after(1, Duration::ZERO), 23);
     }
 }

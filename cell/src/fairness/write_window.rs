@@ -17,7 +17,6 @@
 //! writes, such as the renewals of its leases, never queue behind its own large ones.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,6 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::fairness::flush_wait::{FlushWait, Flushes};
+use crate::fairness::open_writes::{OpenWrite, OpenWrites};
 use crate::fairness::write_speed::{MeasuredSpeed, Speed};
 
 /// The least and the largest window. A write that is larger than the window goes alone.
@@ -67,6 +67,7 @@ pub(crate) struct WriteWindow {
     permits: Semaphore,
     pace: Mutex<Pace>,
     flush_wait: FlushWait,
+    open: OpenWrites,
     speed: MeasuredSpeed,
 }
 
@@ -82,21 +83,9 @@ struct Pace {
 /// One tenant's waiting writes. The budget of requests bounds them.
 #[derive(Debug, Default)]
 pub(crate) struct WriteLines {
-    /// Bytes of the writes that have come to this member, and are not answered yet.
-    open_bytes: AtomicUsize,
+    /// The writes that this member has proposed without the window.
+    pub(crate) unpaced: OpenWrites,
     lines: OnceLock<Box<Lines>>,
-}
-
-/// Counts a write among the open ones of its tenant, until it is dropped.
-pub(crate) struct OpenWrite<'a> {
-    of_tenant: &'a AtomicUsize,
-    bytes: usize,
-}
-
-impl Drop for OpenWrite<'_> {
-    fn drop(&mut self) {
-        self.of_tenant.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
 }
 
 #[derive(Debug)]
@@ -111,15 +100,6 @@ impl WriteLines {
     /// Returns whether a write of this length must pass [`WriteLines::admit_large`].
     pub(crate) fn is_large(bytes: usize) -> bool {
         bytes > SMALL_BYTES_MAX
-    }
-
-    pub(crate) fn open(&self, bytes: usize) -> OpenWrite<'_> {
-        self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
-        OpenWrite { of_tenant: &self.open_bytes, bytes }
-    }
-
-    pub(super) fn open_bytes(&self) -> usize {
-        self.open_bytes.load(Ordering::Relaxed)
     }
 
     /// Waits until the tenant has few enough large writes under way.
@@ -145,16 +125,18 @@ impl Default for WriteWindow {
             permits: Semaphore::new(PERMITS as usize),
             pace: Mutex::new(Pace::begin(Instant::now())),
             flush_wait: FlushWait::default(),
+            open: OpenWrites::default(),
             speed: MeasuredSpeed::default(),
         }
     }
 }
 
 impl WriteWindow {
-    /// Waits until a noisy write of this cost may be proposed.
+    /// Waits until a noisy write of this length and cost may be proposed.
     pub(crate) async fn enter<'a>(
         &'a self,
         lines: &'a WriteLines,
+        bytes: usize,
         cost_bytes: usize,
         engine: &impl Flushes,
     ) -> InWindow<'a> {
@@ -181,7 +163,8 @@ impl WriteWindow {
             window: self,
             share,
             cycle: cycle_of(cost_bytes),
-            window_bytes: self.filled_bytes().max(cost_bytes as f64),
+            _open: self.open.count(bytes),
+            open_bytes: self.open.bytes(),
             entered_at: Instant::now(),
             _of_window: of_window,
             _of_line: of_line,
@@ -190,13 +173,6 @@ impl WriteWindow {
 
     pub(super) fn speed(&self, now: std::time::Instant) -> Speed {
         self.speed.at(now)
-    }
-
-    /// Returns the bytes of the writes that are in the window. Fewer than the least window are
-    /// taken to need the same time.
-    fn filled_bytes(&self) -> f64 {
-        let free = self.permits.available_permits() as f64 / f64::from(PERMITS);
-        (self.pace.lock().window_bytes * (1.0 - free)).max(WINDOW_BYTES_MIN)
     }
 
     fn end_of_pause(&self) -> Option<Instant> {
@@ -261,8 +237,9 @@ pub(crate) struct InWindow<'a> {
     share: f64,
     cycle: f64,
     /// The bytes that share the write's time, its own included.
-    window_bytes: f64,
+    open_bytes: usize,
     entered_at: Instant,
+    _open: OpenWrite<'a>,
     _of_window: SemaphorePermit<'a>,
     _of_line: SemaphorePermit<'a>,
 }
@@ -271,7 +248,12 @@ impl Drop for InWindow<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         self.window.pace.lock().after_write(self.share, self.cycle, self.entered_at, now);
-        self.window.speed.learn(Speed::of(self.window_bytes, now - self.entered_at), self.share, now.into_std());
+
+        // Fewer bytes show only the time of a sync and of a round trip.
+        if self.open_bytes as f64 >= WINDOW_BYTES_MIN / 2.0 {
+            let seen = Speed::of(self.open_bytes as f64, now - self.entered_at);
+            self.window.speed.learn(seen, self.share, now.into_std());
+        }
     }
 }
 
@@ -294,7 +276,7 @@ mod tests {
         let (window, lines) = (WriteWindow::default(), <[WriteLines; 3]>::default());
         let (under_way, proposed) = (Cell::new(0), RefCell::new(Vec::new()));
         let write = async |&(tenant, bytes): &(usize, usize)| {
-            let _in_window = window.enter(&lines[tenant], bytes, &Flushing::during(Duration::ZERO)).await;
+            let _in_window = window.enter(&lines[tenant], bytes, bytes, &Flushing::during(Duration::ZERO)).await;
             under_way.update(|under_way| under_way + bytes);
             proposed.borrow_mut().push((tenant, bytes, under_way.get()));
             sleep(time_of(under_way.get())).await;
@@ -335,11 +317,26 @@ mod tests {
     async fn only_a_large_write_waits_for_a_flush() {
         let (window, lines, began) = (WriteWindow::default(), WriteLines::default(), Instant::now());
         let engine = Flushing::during(STEP);
-        drop(window.enter(&lines, 500, &engine).await);
+        drop(window.enter(&lines, 500, 500, &engine).await);
         assert_eq!(began.elapsed(), Duration::ZERO);
 
-        drop(window.enter(&lines, MIB, &engine).await);
+        drop(window.enter(&lines, MIB, MIB, &engine).await);
         assert!(!engine.is_flushing());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_real_bytes_in_a_filled_window_show_the_speed() {
+        let has_learned = async |bytes: usize, cost_bytes: usize| {
+            let (window, lines) = (WriteWindow::default(), WriteLines::default());
+            let before = window.speed(Instant::now().into_std());
+            let in_window = window.enter(&lines, bytes, cost_bytes, &Flushing::during(Duration::ZERO)).await;
+            sleep(STEP).await;
+            drop(in_window);
+            window.speed(Instant::now().into_std()) != before
+        };
+        assert!(has_learned(MIB, MIB).await);
+        assert!(!has_learned(20_000, 20_000).await, "one pod");
+        assert!(!has_learned(100, MIB).await, "a delete of a range");
     }
 
     #[test]

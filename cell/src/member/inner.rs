@@ -215,18 +215,19 @@ impl Inner {
     ) -> Result<Outcome, CellError> {
         let operations_bytes = further_operations_bytes(&command);
         let (envelope, lane, cost_bytes) = self.wrap(tenant, caller, command)?;
-        let _open = used.map(|used| used.write_lines.open(envelope.len()));
+        let bytes = envelope.len();
         let mut admitted = match used {
             Some(used)
-                if WriteLines::is_large(envelope.len()) || self.turns.paces_write(used, std::time::Instant::now()) =>
+                if WriteLines::is_large(bytes) || self.turns.paces_write(used, bytes, std::time::Instant::now()) =>
             {
-                Some(Box::pin(self.admit(used, envelope.len(), cost_bytes + operations_bytes)).await?)
+                Some(Box::pin(self.admit(used, bytes, cost_bytes + operations_bytes)).await?)
             }
             Some(_) | None => None,
         };
 
         let is_paced = admitted.as_ref().is_some_and(|admitted| admitted.in_window.is_some());
         let lane = if is_paced { lane | raft::PACED_LANE } else { lane };
+        let _unpaced = used.filter(|_| !is_paced).map(|used| used.write_lines.unpaced.count(bytes));
 
         let deadline = Instant::now() + self.request_timeout;
         loop {
@@ -254,8 +255,8 @@ impl Inner {
                 admitted._of_large = Some(used.write_lines.admit_large(bytes).await);
             }
             // Asked only now, because the writes before may have made the tenant noisy.
-            if self.turns.paces_write(used, std::time::Instant::now()) {
-                admitted.in_window = Some(self.turns.line_up_write(used, cost_bytes, self).await);
+            if self.turns.paces_write(used, bytes, std::time::Instant::now()) {
+                admitted.in_window = Some(self.turns.line_up_write(used, bytes, cost_bytes, self).await);
             }
             admitted
         };

@@ -31,7 +31,9 @@ impl<R> ProposalQueue<R> {
         let Underway { has_room, is_awaited, has_paced } = underway;
         self.will_poll = is_awaited || !has_room;
 
-        let is_due = !is_awaited || self.lanes.has_full_batch(config.batch_bytes_max, config.batch_commands_max);
+        // Paced commands that must wait fill no batch.
+        let is_full = !has_paced && self.lanes.has_full_batch(config.batch_bytes_max, config.batch_commands_max);
+        let is_due = !is_awaited || is_full;
         if !has_room || !is_due || self.lanes.items() == 0 {
             return None;
         }
