@@ -287,15 +287,11 @@ impl<R: Send + 'static> Handle<R> {
     }
 
     /// Internal. Removes the snapshot that this member offers, because the disk needs the room of
-    /// its files. A member that still needs one is offered a new one. Returns whether there was
-    /// one. Blocks.
+    /// its files. One that is being fetched stays. A member that still needs a snapshot is offered
+    /// a new one. Returns whether one was removed. Blocks.
     #[doc(hidden)]
     pub fn withdraw_snapshot(&self) -> bool {
-        let had_one = self.shared.outgoing.at().is_some();
-        if had_one {
-            self.shared.outgoing.set(None);
-        }
-        had_one
+        self.shared.outgoing.withdraw_unread()
     }
 
     /// Internal. Begins a new file of the log, unless no entry was appended since the last seal of

@@ -29,6 +29,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft::eraftpb::{Message, Snapshot, SnapshotMetadata};
@@ -42,6 +43,9 @@ pub(crate) const IDLE_TICKS: usize = 600;
 /// Ticks after which a snapshot is offered again to a member that has not taken it, because that
 /// member may have restarted. A member that is fetching it ignores the repeated offer.
 pub(crate) const OFFER_TICKS: usize = 20;
+
+/// Time after its last read for which a snapshot counts as being fetched.
+const FETCHED_FOR: Duration = Duration::from_secs(10);
 
 /// Context of an offer to a blocked member, which replaces its state and keeps its log.
 pub(crate) const STATE_ONLY: &[u8] = b"s";
@@ -100,6 +104,8 @@ pub struct OutgoingSnapshot {
     pub path: PathBuf,
     /// Of the files that are not verified yet.
     pub(crate) checksums: Checksums,
+    /// When a member last fetched bytes of a file.
+    pub(crate) read_at: Mutex<Option<Instant>>,
 }
 
 /// Returns the size of the files in a directory, as far as they can be read.
@@ -228,6 +234,15 @@ impl Outgoing {
         }
     }
 
+    /// Withdraws the snapshot unless a member fetches it, because a copy must end. Returns whether
+    /// it did.
+    pub(crate) fn withdraw_unread(&self) -> bool {
+        let is_unread =
+            |ready: &mut Arc<OutgoingSnapshot>| ready.read_at.lock().is_none_or(|at| at.elapsed() > FETCHED_FOR);
+        let withdrawn = self.state.lock().ready.take_if(is_unread);
+        withdrawn.is_some()
+    }
+
     pub(crate) fn is_doubted(&self) -> bool {
         self.state.lock().is_doubted
     }
@@ -255,7 +270,21 @@ mod tests {
             conf,
             path: dir.join(format!("out-{index}")),
             checksums: Default::default(),
+            read_at: Mutex::default(),
         }
+    }
+
+    #[test]
+    fn only_one_that_nobody_fetches_is_withdrawn() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshots = Outgoing::default();
+        snapshots.set(Some(outgoing(7, dir.path())));
+        assert!(snapshots.withdraw_unread() && snapshots.at().is_none());
+
+        let fetched = outgoing(8, dir.path());
+        *fetched.read_at.lock() = Some(Instant::now() + 100 * FETCHED_FOR);
+        snapshots.set(Some(fetched));
+        assert!(!snapshots.withdraw_unread() && snapshots.at().is_some());
     }
 
     // Raft asks at each heartbeat, and a copy of a large state takes longer than that.

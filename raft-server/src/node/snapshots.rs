@@ -164,7 +164,8 @@ impl<R: Send + 'static> Node<R> {
             Some(term) if self.conf.index <= index => {
                 let at = Position { index, term };
                 self.snapshots.idle_ticks = 0;
-                self.log.outgoing.set(Some(OutgoingSnapshot { at, conf: self.conf.clone(), path, checksums }));
+                let (conf, read_at) = (self.conf.clone(), Default::default());
+                self.log.outgoing.set(Some(OutgoingSnapshot { at, conf, path, checksums, read_at }));
             }
             // The members changed meanwhile, or the log was replaced. Raft asks again.
             Some(_) | None => snapshot::remove(&path),

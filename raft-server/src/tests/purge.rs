@@ -42,6 +42,7 @@ async fn a_purge_keeps_the_entries_after_an_offered_snapshot() {
     let offer = |index| {
         let (at, path) = (Position { index, term: 1 }, dir.path().join("out"));
         handle.shared().outgoing.set(Some(OutgoingSnapshot {
+            read_at: None.into(),
             at,
             conf: Conf::default(),
             path,

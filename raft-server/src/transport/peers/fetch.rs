@@ -185,7 +185,7 @@ async fn list(dir: &Path) -> std::io::Result<Bytes> {
 /// The rest of a file that is being sent.
 struct SentFile {
     /// Keeps the file.
-    _snapshot: Arc<OutgoingSnapshot>,
+    snapshot: Arc<OutgoingSnapshot>,
     name: String,
     file: File,
     left_bytes: u64,
@@ -202,13 +202,14 @@ impl SentFile {
 
         let checksums = snapshot.checksums.get(name).filter(|_| offset == 0).map(|recorded| (0, *recorded));
         let buffer = vec![0; CHUNK_BYTES];
-        Ok(SentFile { _snapshot: snapshot, name: name.to_owned(), file, left_bytes, checksums, buffer })
+        Ok(SentFile { snapshot, name: name.to_owned(), file, left_bytes, checksums, buffer })
     }
 
     /// Returns no bytes at the end of the file.
     async fn read(&mut self) -> io::Result<&[u8]> {
         let count = self.file.read(&mut self.buffer).await?;
         let bytes = &self.buffer[..count];
+        *self.snapshot.read_at.lock() = Some(std::time::Instant::now());
         self.left_bytes = self.left_bytes.saturating_sub(count as u64);
 
         if let Some((computed, recorded)) = &mut self.checksums {
@@ -472,6 +473,7 @@ mod tests {
         std::fs::create_dir(&path).unwrap();
         std::fs::write(path.join("file"), bytes).unwrap();
         let snapshot = OutgoingSnapshot {
+            read_at: None.into(),
             at: Position { index: 7, term: 1 },
             conf: Conf::default(),
             path,
@@ -509,7 +511,13 @@ mod tests {
         let (path, mut bytes) = (dir.path().join("out"), vec![7; 2 * CHUNK_BYTES]);
         std::fs::create_dir(&path).unwrap();
         let checksums = [("file".to_owned(), crc32c::crc32c(&bytes))].into();
-        let snapshot = Arc::new(OutgoingSnapshot { at: Position::default(), conf: Conf::default(), path, checksums });
+        let snapshot = Arc::new(OutgoingSnapshot {
+            at: Position::default(),
+            conf: Conf::default(),
+            path,
+            checksums,
+            read_at: None.into(),
+        });
 
         for sent_well in [[true, true], [true, false]] {
             std::fs::write(snapshot.path.join("file"), &bytes).unwrap();

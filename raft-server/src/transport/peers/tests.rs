@@ -386,7 +386,13 @@ async fn a_fetch_checks_the_room_before_each_file() {
 
     let (sender, receiver) = (peers(1), peers(RECEIVER));
     let at = Position { index: 7, term: 1 };
-    let snapshot = Arc::new(OutgoingSnapshot { at, conf: Conf::default(), path, checksums: Default::default() });
+    let snapshot = Arc::new(OutgoingSnapshot {
+        at,
+        conf: Conf::default(),
+        path,
+        checksums: Default::default(),
+        read_at: None.into(),
+    });
     sender.attach_local(Arc::new(Crowding { snapshot, receiver: receiver.clone(), requests: 0.into() }));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
