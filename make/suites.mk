@@ -3,7 +3,7 @@
 .PHONY: shipped test-dist test-full test-rust test-go test-etcd test-apiserver test-operator test-cluster \
   release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages \
   test-install storm test-clients test-sources fuzz sim sim-backup sim-disasters sim-life \
-  sim-embedded sim-operator sim-undo bench bench-smoke bench-fleet bench-crowd bench-progress bench-age soak \
+  sim-embedded sim-operator sim-undo bench bench-smoke bench-cloud bench-fleet bench-crowd bench-progress bench-age soak \
   bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
   bench-large bench-inside bench-embedded bench-micro bench-quiet-client
 
@@ -168,9 +168,11 @@ sim-undo: programs kubernetes-tools
 # ARGS=--all adds the sections that take minutes each, and ARGS="--only fleet" runs one of them.
 # ARGS="--only objects --rounds 1" measures only objects of real sizes, and writes their tables.
 # Another server can be compared too: make bench ARGS="--endpoint kine=127.0.0.1:2399".
-# `tenure-bench compare --help` lists all options.
+# `tenure-bench compare --help` lists all options. A whole run ends with bench-cloud, if this
+# machine allows it.
 bench: build etcd bench-quiet-client
 	$(COMPARE) $(ARGS)
+	$(if $(filter-out --all,$(ARGS)),,$(MAKE) -o build bench-cloud ARGS= TENURE_CLOUD=optional)
 
 # Does the same with one short round, fewer keys and fewer tenants. Changes no page.
 bench-smoke: build etcd bench-quiet-client
@@ -182,6 +184,12 @@ COMPARE = $(RELEASE)/tenure-bench compare --tenured $(RELEASE)/tenured --etcd $(
 
 bench-quiet-client: needs-go
 	go build -C tests/etcd -o $(abspath $(TENURE_TOOLS))/quiet-client ./fleet/quiet
+
+# Compares tenured with etcd on the imitated links and disks of three zones (tests/etcd/cloud),
+# which need root. Writes its table in docs/benchmarks.md, and from there the figures of the README
+# and of docs/start/sizing.md. ARGS selects rows: make bench-cloud ARGS=flood-1MB/Tenure.
+bench-cloud: build etcd
+	TENURE_CLOUD=$(or $(TENURE_CLOUD),required) TENURE_CLOUD_ROWS='$(ARGS)' UPDATE_GOLDENFILES=1 $(FLEET) 'TestCloud|TestHeadline'
 
 # Measure recorded control planes with etcd's own client (tests/etcd/fleet). The first two write
 # their tables in docs/benchmarks.md. ARGS selects rows: make bench-fleet ARGS=small/Tenure. The

@@ -9,19 +9,18 @@ import (
 )
 
 type costCase struct {
-	profile      string
-	hosting      hosting
-	planes       int
-	hasCloudDisk bool
+	profile string
+	hosting hosting
+	planes  int
 }
 
 // The stores are compared at a size that two cores carry for all. Fewer control planes have
 // an etcd each, because their cost does not depend on their number. The last rows are full cells.
 var costCases = sized(
-	[]costCase{{"small", tenants, 2, true}, {"small", sharedEtcd, 2, false}}[:harness.ByTier(1, 2)],
+	[]costCase{{"small", tenants, 2}, {"small", sharedEtcd, 2}}[:harness.ByTier(1, 2)],
 	[]costCase{
-		{"full", tenants, 20, false}, {"full", sharedEtcd, 20, false}, {"full", kines, 20, false}, {"full", ownEtcds, 5, false},
-		{"full", tenants, 75, false}, {"small", tenants, 250, false}, {"medium", tenants, 25, true},
+		{"full", tenants, 20}, {"full", sharedEtcd, 20}, {"full", kines, 20}, {"full", ownEtcds, 5},
+		{"full", tenants, 75}, {"small", tenants, 250}, {"medium", tenants, 25},
 	})
 
 // cost is that of one control plane, summed over three members.
@@ -37,9 +36,6 @@ func TestCosts(t *testing.T) {
 	seconds, planes := harness.Number(t, "TENURE_FLEET_SECONDS", 0), harness.Number(t, "TENURE_FLEET_PLANES", 0)
 	for _, c := range costCases {
 		name := string(c.hosting)
-		if c.hasCloudDisk {
-			name += ", cloud disk"
-		}
 		if planes > 0 {
 			c.planes = planes
 		}
@@ -62,7 +58,7 @@ func TestCosts(t *testing.T) {
 func measureCost(t *testing.T, c costCase, length time.Duration) (of cost) {
 	s := newStore(t, c.hosting, 3)
 	// A balancer's probes would outnumber the requests to the etcd of one control plane.
-	s.hasCloudDisk, s.hasBalancer = c.hasCloudDisk, harness.Full && c.hosting != ownEtcds
+	s.hasBalancer = harness.Full && c.hosting != ownEtcds
 	settings := s.settings(c.profile, 0, c.planes)
 	settings.IsAged = harness.Full
 	l := startLoad(t, settings)

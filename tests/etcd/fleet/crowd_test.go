@@ -16,8 +16,8 @@ func TestCrowd(t *testing.T) {
 	table := "| size | store | control planes | after kill -9: all work again, s | CPU, s | all start and list, s | CPU, s | peak memory, MiB | a connected one's p99, ms |\n" +
 		"|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
 	// With twice as many, an etcd on two slow cores may not recover within harness.Hang.
-	cases, rows := sized([]costCase{{"small", tenants, 2, false}}, []costCase{
-		{"full", tenants, 10, false}, {"full", sharedEtcd, 10, false},
+	cases, rows := sized([]costCase{{"small", tenants, 2}}, []costCase{
+		{"full", tenants, 10}, {"full", sharedEtcd, 10},
 	}), 0
 	for _, c := range cases {
 		t.Run(c.profile+"/"+string(c.hosting), func(t *testing.T) {

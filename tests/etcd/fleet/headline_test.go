@@ -12,12 +12,16 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// TestHeadline checks that the README has the present figures of docs/benchmarks.md.
-// `make headline` rewrites them.
+// TestHeadline checks that the README and the sizing page have the present figures of
+// docs/benchmarks.md. `make headline` rewrites them.
 func TestHeadline(t *testing.T) {
-	const page = "README.md"
-	table := headline(t)
-	before, old, after := cutPage(t, page, "fleet: headline")
+	mustHaveTable(t, "README.md", "fleet: headline", headline(t))
+	mustHaveTable(t, "docs/start/sizing.md", "fleet: zones", sizingInZones(t))
+}
+
+func mustHaveTable(t *testing.T, page, marker, table string) {
+	t.Helper()
+	before, old, after := cutPage(t, page, marker)
 	switch {
 	case old == table:
 	case os.Getenv("UPDATE_GOLDENFILES") != "":
@@ -51,37 +55,49 @@ func headline(t *testing.T) string {
 		of := func(store hosting) float64 { return figure(t, "fleet: costs", column, "full", string(store)) }
 		return fmt.Sprintf("| %s | **%.1f** | %.1f | %.1f | %.1f |\n", what, of(tenants), of(sharedEtcd), of(ownEtcds), of(kines))
 	}
-	ours, ourFlood := worstFlood(t, "Tenure: p99 ms")
-	etcds, etcdsFlood := worstFlood(t, "etcd: p99 ms")
+	alone := func(store string) string { return rounded(figure(t, cloudMarker, store, "`alone`")) }
+	ours, ourNeighbours := worstNeighbours(t, "Tenure")
+	etcds, etcdsNeighbours := worstNeighbours(t, "etcd")
 
 	table := "| | Tenure | one shared etcd | an etcd for each | kine on PostgreSQL |\n|---|---:|---:|---:|---:|\n"
 	table += costs("CPU for a control plane with 5 nodes, 100 CRDs and two kube-apiservers, millicores", "each: millicores")
 	table += costs("memory for that control plane, MiB", "memory, MiB")
-	table += "| p99 of a write of 2 KB beside the worst flood with values of 256 B to 1 MB, ms "
-	table += fmt.Sprintf("| **%.1f** (%s) | %.0f (%s) | not measured | not measured |\n", ours, ourFlood, etcds, etcdsFlood)
+	table += "| p99 of a write of 2 KB in three zones with cloud disks, ms "
+	table += fmt.Sprintf("| **%s** | %s | not measured | not measured |\n", alone("Tenure"), alone("etcd"))
+	table += "| that p99 beside the worst of the measured neighbours, ms "
+	table += fmt.Sprintf("| **%s** (%s) | %s (%s) | not measured | not measured |\n", rounded(ours), ourNeighbours, rounded(etcds), etcdsNeighbours)
 	return table
 }
 
-// worstFlood returns the greatest figure in a column of the floods, and the flood that has it.
-func worstFlood(t *testing.T, column string) (millis float64, flood string) {
+// worstNeighbours returns the greatest p99 of the quiet tenant on the imitated cloud, and who
+// causes it.
+func worstNeighbours(t *testing.T, store string) (millis float64, neighbours string) {
 	t.Helper()
-	const marker = "bench: objects/floods"
-	_, table, _ := cutPage(t, "docs/benchmarks.md", marker)
-	for line := range strings.Lines(table) {
-		name, _, _ := strings.Cut(strings.TrimPrefix(line, "| "), " | ")
-		if !strings.HasPrefix(line, "| ") || name == "flood" || name == "none" {
+	for _, row := range cloudRows {
+		if row.neighbours == "" {
 			continue
 		}
-		if p99 := figure(t, marker, column, name); p99 > millis {
-			millis, flood = p99, name
+		if p99 := figure(t, cloudMarker, store, row.label()); p99 > millis {
+			millis, neighbours = p99, row.neighbours
 		}
 	}
-
-	if flood == "" {
-		t.Fatal(`docs/benchmarks.md has no floods. Run make bench ARGS="--only floods".`)
-	}
-	return millis, flood
+	return millis, neighbours
 }
+
+func sizingInZones(t *testing.T) string {
+	table := "| three members in three zones | Tenure | etcd |\n|---|---:|---:|\n"
+	add := func(what, row string) {
+		of := func(store string) string { return rounded(figure(t, cloudMarker, store, row)) }
+		table += fmt.Sprintf("| %s | %s | %s |\n", what, of("Tenure"), of("etcd"))
+	}
+	add("replacing a member, seconds for each GB of the cell", "`replace`")
+	add("traffic between the zones of an idle cell, GB a day", "`idle`")
+	add("further traffic for each full control plane, GB a day", "`plane-full`")
+	add("further traffic for each medium control plane, GB a day", "`plane-medium`")
+	return table
+}
+
+func tableFields(line string) []string { return strings.Split(strings.Trim(line, "| \n"), " | ") }
 
 // figure returns a number from a table of docs/benchmarks.md. The row is the first one that begins
 // with these fields.
@@ -90,7 +106,7 @@ func figure(t *testing.T, marker, column string, row ...string) float64 {
 	_, table, _ := cutPage(t, "docs/benchmarks.md", marker)
 	at := -1
 	for line := range strings.Lines(table) {
-		fields := strings.Split(strings.Trim(line, "| \n"), " | ")
+		fields := tableFields(line)
 		if at < 0 {
 			at = slices.Index(fields, column)
 		} else if len(fields) > max(at, len(row)) && slices.Equal(fields[:len(row)], row) {

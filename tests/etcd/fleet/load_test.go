@@ -35,6 +35,8 @@ type loadSettings struct {
 	Starting int
 	// IsAged says that they begin with the history of two cycles.
 	IsAged bool
+	// IsOnDemand says that they replay nothing by themselves, and one cycle at each replayCycle.
+	IsOnDemand bool
 }
 
 // window is what control planes have seen since they were last asked.
@@ -90,6 +92,14 @@ func (t *tally) add(shape string, due time.Time, err error) {
 	}
 }
 
+// take returns the window so far, and begins a new one.
+func (t *tally) take() (taken window) {
+	t.Lock()
+	defer t.Unlock()
+	taken, t.window = t.window, window{}
+	return taken
+}
+
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
@@ -119,25 +129,27 @@ func serveLoad(encoded string) {
 	}
 	all.Wait()
 	for i, pl := range planes {
-		go pl.replay(offset(s.First+i), s.Speed, seen)
+		if !s.IsOnDemand {
+			go pl.replay(offset(s.First+i), s.Speed, seen)
+		}
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		if lines.Text() == "settle" {
-			for _, pl := range planes {
+		for _, pl := range planes {
+			switch lines.Text() {
+			case "settle":
 				all.Go(pl.settle)
+			case "cycle":
+				all.Go(func() { pl.replayCycle(s.Speed, seen) })
 			}
-			all.Wait()
 		}
-		seen.Lock()
-		taken := seen.window
-		seen.window = window{}
-		seen.Unlock()
+		all.Wait()
+		taken := seen.take()
 		taken.RebuiltCaches = rebuiltCaches.Swap(0)
 		check(json.NewEncoder(os.Stdout).Encode(taken))
 	}
 }
 
-// load is running control planes.
+// load is running control planes, or the neighbours of a quiet tenant.
 type load struct {
 	t         *testing.T
 	processes []loadProcess
@@ -156,20 +168,28 @@ func startLoad(t *testing.T, s loadSettings) *load {
 	connections := readProfile(s.Profile).Connections * max(len(s.Placements[0].Endpoints), 1)
 	for part := range slices.Chunk(s.Placements, connectionsOfProcess/connections) {
 		s.Placements = part
-		cmd := exec.Command(must(os.Executable()))
-		cmd.Env, cmd.Stderr = append(os.Environ(), loadVariable+"="+string(must(json.Marshal(s)))), os.Stderr
-		l.processes = append(l.processes, loadProcess{cmd, must(cmd.StdinPipe()), json.NewDecoder(must(cmd.StdoutPipe()))})
-		harness.Must(t, cmd.Start())
+		l.addProcess(loadVariable, s)
 		s.First += len(part)
 	}
 	l.take()
 	return l
 }
 
+// addProcess runs this program again, with its settings in a variable.
+func (l *load) addProcess(variable string, settings any) {
+	cmd := exec.Command(must(os.Executable()))
+	cmd.Env, cmd.Stderr = append(os.Environ(), variable+"="+string(must(json.Marshal(settings)))), os.Stderr
+	l.processes = append(l.processes, loadProcess{cmd, must(cmd.StdinPipe()), json.NewDecoder(must(cmd.StdoutPipe()))})
+	harness.Must(l.t, cmd.Start())
+}
+
 func (l *load) take() window { return l.ask("take") }
 
 // settle is take once all control planes work, and no event is missing.
 func (l *load) settle() window { return l.ask("settle") }
+
+// replayCycle is take once each request of a recording has had its answer.
+func (l *load) replayCycle() window { return l.ask("cycle") }
 
 func (l *load) ask(question string) (all window) {
 	l.t.Helper()

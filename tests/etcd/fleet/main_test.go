@@ -8,6 +8,8 @@
 // TENURE_FLEET=1. Without it, the same tests run a few control planes for some seconds. TENURED
 // names the server, and tenurectl stands beside it.
 //
+// `make bench-cloud` compares Tenure with etcd on the links and disks of the package cloud.
+//
 // Left out: the order of the requests within a phase of the recording.
 package fleet
 
@@ -17,6 +19,7 @@ import (
 	"strings"
 	"testing"
 
+	"tenure.dev/tests/etcd/cloud"
 	"tenure.dev/tests/harness"
 )
 
@@ -26,6 +29,13 @@ func TestMain(m *testing.M) {
 	if settings := os.Getenv(loadVariable); settings != "" {
 		serveLoad(settings)
 		return
+	}
+	if writers := os.Getenv(neighboursVariable); writers != "" {
+		serveNeighbours(writers)
+		return
+	}
+	if os.Getenv(cloudVariable) != "" {
+		cloudZones, cloudObstacle = cloud.Enter()
 	}
 	harness.Main(m)
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -42,13 +43,13 @@ func (at placement) putsMax() int {
 }
 
 // connect returns a resource's client of this number. The kube-apiservers have them in turn.
-func (at placement) connect(credentials *tls.Config, number int) *clientv3.Client {
+func (at placement) connect(credentials *tls.Config, number int, options ...grpc.DialOption) *clientv3.Client {
 	config := clientv3.Config{Logger: zap.NewNop(), DialKeepAliveTime: 30 * time.Second, DialKeepAliveTimeout: 10 * time.Second}
 	if at.Sidecars != nil {
 		config.Endpoints = []string{at.Sidecars[number%len(at.Sidecars)]}
 	} else {
 		config.Endpoints, config.TLS = at.Endpoints, credentials
-		config.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
+		config.DialOptions = append(options, grpc.WithContextDialer(dial))
 	}
 	return must(clientv3.New(config))
 }
@@ -58,11 +59,14 @@ func (at placement) connect(credentials *tls.Config, number int) *clientv3.Clien
 func dial(ctx context.Context, address string) (net.Conn, error) {
 	const bindAddressNoPort = 24
 	dialer := net.Dialer{
-		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 99, byte(os.Getpid()), 1)},
 		KeepAlive: -1,
 		Control: func(_, _ string, socket syscall.RawConn) error {
 			return socket.Control(func(fd uintptr) { check(syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, bindAddressNoPort, 1)) })
 		},
+	}
+	// A loopback address does not reach the zones of the imitated cloud.
+	if strings.HasPrefix(address, "127.") {
+		dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 99, byte(os.Getpid()), 1)}
 	}
 	return dialer.DialContext(ctx, "tcp", address)
 }

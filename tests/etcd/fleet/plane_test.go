@@ -23,7 +23,7 @@ import (
 // patience is the deadline of a kube-apiserver's requests.
 const patience = time.Minute
 
-// unansweredMax bounds the open requests of a control plane in a short test.
+// unansweredMax bounds the open requests of a control plane in a short test, and in replayCycle.
 const unansweredMax = 8
 
 // settlingMax bounds the resources of a control plane that settle at once.
@@ -201,6 +201,24 @@ func (pl *plane) replay(from, speed time.Duration, seen *tally) {
 			}
 		}
 	}
+}
+
+// replayCycle makes each request of the recording once, at an even pace. On a busy machine it takes
+// longer, and leaves nothing out.
+func (pl *plane) replayCycle(speed time.Duration, seen *tally) {
+	var all sync.WaitGroup
+	few := make(chan bool, unansweredMax)
+	began, pause := time.Now(), cycle/speed/time.Duration(len(pl.profile.schedule))
+	for number, r := range pl.profile.schedule {
+		due := began.Add(time.Duration(number) * pause)
+		time.Sleep(time.Until(due))
+		few <- true
+		all.Go(func() {
+			defer func() { <-few }()
+			seen.add(r.Shape, due, pl.make(r))
+		})
+	}
+	all.Wait()
 }
 
 func (pl *plane) make(req request) (err error) {

@@ -27,15 +27,14 @@ const (
 
 // store is the servers of a fleet. All connections have mutual TLS, and a cell keeps a backup.
 type store struct {
-	t            *testing.T
-	dir          string
-	hosting      hosting
-	size         int
-	hasCloudDisk bool
-	hasBalancer  bool
-	members      []*harness.Server
-	endpoints    []string
-	postgres     *postgres
+	t           *testing.T
+	dir         string
+	hosting     hosting
+	size        int
+	hasBalancer bool
+	members     []*harness.Server
+	endpoints   []string
+	postgres    *postgres
 	// flags are further ones for each member.
 	flags []string
 	// backup has the variables that lead to the S3 server, which outlives the members.
@@ -76,6 +75,10 @@ func (s *store) startBackup() {
 		s3.URL = s.meter.beforeStore(s.t, s3.URL)
 	}
 	s.backup = s3.Variables()
+	s.writeBackupKey()
+}
+
+func (s *store) writeBackupKey() {
 	harness.Must(s.t, os.WriteFile(s.file("backup.key"), []byte(strings.Repeat("5a", 32)), 0o600))
 }
 
@@ -131,11 +134,6 @@ func (s *store) startCluster() {
 			member.Flags = append(member.Flags, "--listen-metrics-urls", "http://"+probed[i])
 		}
 		member.AddVariables(s.backup...)
-		if s.hasCloudDisk {
-			faults := member.AddFaults()
-			faults.SlowSync(time.Millisecond)
-			faults.DiskOperations(3000)
-		}
 		member.Launch()
 		s.members, s.endpoints = append(s.members, member), append(s.endpoints, url)
 	}
@@ -143,12 +141,17 @@ func (s *store) startCluster() {
 		member.AwaitReady()
 	}
 	if s.hosting == tenants {
-		s.ctl("cell", "add", "c", "--endpoint", strings.Join(s.admins, ","), "--cacert", ca,
-			"--cert", s.file("cell/admin.crt"), "--key", s.file("cell/admin.key"))
+		s.addCell()
 	}
 	if s.hasBalancer {
 		s.startBalancer(probed)
 	}
+}
+
+// addCell makes the running cell known to tenurectl.
+func (s *store) addCell() {
+	s.ctl("cell", "add", "c", "--endpoint", strings.Join(s.admins, ","), "--cacert", s.file("cell/ca.crt"),
+		"--cert", s.file("cell/admin.crt"), "--key", s.file("cell/admin.key"))
 }
 
 // client returns a client of a tenant, at these endpoints.
