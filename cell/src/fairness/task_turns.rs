@@ -41,12 +41,13 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::fairness::flush_wait::Flushes;
 use crate::fairness::last_active::LastActive;
 use crate::fairness::memory::usable_processors;
+use crate::fairness::open_writes::{OpenWrite, OpenWrites};
 use crate::fairness::pace::{Allowance, Company};
 use crate::fairness::recent_cpu::{LEVELS, MODEST_LEVEL};
 use crate::fairness::turn_budget::TurnBudget;
 use crate::fairness::usage::TenantUse;
 use crate::fairness::write_pace::{WRITER_ACTIVE_FOR, WriteCost, WritePace};
-use crate::fairness::write_window::{InWindow, WriteWindow};
+use crate::fairness::write_window::{InWindow, WriteLines, WriteWindow};
 
 /// Time for which others are held back after a quiet tenant did something.
 const HELD_FOR: Duration = Duration::from_secs(1);
@@ -73,6 +74,7 @@ pub struct Turns {
     modest_writes: LastActive,
     writes: WritePace,
     window: WriteWindow,
+    unpaced_large: OpenWrites,
     held: Mutex<Held>,
 }
 
@@ -119,6 +121,7 @@ impl Turns {
             modest_writes: LastActive::default(),
             writes: WritePace::default(),
             window: WriteWindow::default(),
+            unpaced_large: OpenWrites::default(),
             held: Mutex::default(),
         }
     }
@@ -179,7 +182,7 @@ impl Turns {
 
     /// Notes a client's write. Returns whether the write must wait for the window of noisy writers.
     pub(crate) fn paces_write(&self, used: &TenantUse, bytes: usize, now: Instant) -> bool {
-        let uncharged_bytes = used.write_lines.unpaced.bytes() + bytes;
+        let uncharged_bytes = self.unpaced_beside(used, bytes).bytes() + bytes;
         if !self.writes.is_noisy(used.tenant(), uncharged_bytes, self.window.speed(now), now) {
             if self.is_modest(used, used.recent().level(now), now) {
                 self.modest_writes.note(used.tenant(), now);
@@ -191,6 +194,17 @@ impl Turns {
         let has_neighbour = self.writes.has_modest_writer_beside(used.tenant(), now)
             || self.company(used, now) == Company::BesideModest;
         has_neighbour && !used.pace.is_exempt()
+    }
+
+    /// Counts a write that is proposed without the window, until the result is dropped.
+    pub(crate) fn count_unpaced<'a>(&'a self, used: &'a TenantUse, bytes: usize) -> Option<OpenWrite<'a>> {
+        (!used.pace.is_exempt()).then(|| self.unpaced_beside(used, bytes).count(bytes))
+    }
+
+    /// Returns the unpaced writes that share a burst with this one. Large ones of all tenants do,
+    /// because many tenants may begin at once. Small ones must not wait for other tenants.
+    fn unpaced_beside<'a>(&'a self, used: &'a TenantUse, bytes: usize) -> &'a OpenWrites {
+        if WriteLines::is_large(bytes) { &self.unpaced_large } else { &used.write_lines.unpaced_small }
     }
 
     /// Waits until such a write may be proposed.
@@ -636,6 +650,18 @@ pub mod tests {
 
         profile.limits.set(Limit::RequestsPerSecond, Some(0));
         assert!(!is_flood_paced(Some((2, 100)), &profile));
+    }
+
+    #[test]
+    fn tenants_that_begin_at_once_share_one_burst_of_large_writes() {
+        let turns = Turns::with_places(4);
+        let [quiet, tenants @ ..] = [1, 2, 3, 4, 5].map(|id| TenantUse::of(TenantId(id)));
+        assert!(!turns.paces_write(&quiet, 2_000, turns.started));
+
+        let passes = |used: &&TenantUse| !turns.paces_write(used, 100_000, turns.started);
+        let unpaced: Vec<_> = tenants.iter().filter(passes).map(|used| turns.count_unpaced(used, 100_000)).collect();
+        assert_eq!(unpaced.len(), 2);
+        assert!(!turns.paces_write(&quiet, 20_000, turns.started));
     }
 
     #[tokio::test]

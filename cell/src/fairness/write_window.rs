@@ -83,8 +83,8 @@ struct Pace {
 /// One tenant's waiting writes. The budget of requests bounds them.
 #[derive(Debug, Default)]
 pub(crate) struct WriteLines {
-    /// The writes that this member has proposed without the window.
-    pub(crate) unpaced: OpenWrites,
+    /// The small writes that this member has proposed without the window.
+    pub(super) unpaced_small: OpenWrites,
     lines: OnceLock<Box<Lines>>,
 }
 

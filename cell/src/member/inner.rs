@@ -227,7 +227,7 @@ impl Inner {
 
         let is_paced = admitted.as_ref().is_some_and(|admitted| admitted.in_window.is_some());
         let lane = if is_paced { lane | raft::PACED_LANE } else { lane };
-        let _unpaced = used.filter(|_| !is_paced).map(|used| used.write_lines.unpaced.count(bytes));
+        let _unpaced = used.filter(|_| !is_paced).and_then(|used| self.turns.count_unpaced(used, bytes));
 
         let deadline = Instant::now() + self.request_timeout;
         loop {
