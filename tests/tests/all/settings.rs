@@ -68,6 +68,9 @@ fn limits_and_labels_are_shown_as_they_count() {
         let (_, warnings) = run(dir.path(), &format!("{line} {given}"));
         assert!(warnings.contains("request_bytes is set to 8388608, but the member allows only 1572864"), "{warnings}");
         assert!(warnings.contains("bounds hold for connections, leases:"), "{warnings}");
+        assert!(!warnings.contains("a flood is not slowed"), "{warnings}");
+        let (_, warnings) = run(dir.path(), &format!("{line} --requests-per-second none"));
+        assert!(warnings.contains("a flood is not slowed"), "{warnings}");
         let shown = &data(dir.path(), line)[field];
         assert_eq!([&shown["request_bytes"], &shown["watchers"]], [1_572_864, 1_000_000]);
         assert!(shown["response_bytes_in_flight"].as_u64().unwrap() <= 1 << 30, "{shown}");

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use anyhow::Context as _;
 use serde_json::Value;
-use tenure_admin_api::limits::TENANT_LIMITS;
+use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::cells::Cell;
 use tenure_provisioner::fleet::life::KnownState;
@@ -45,8 +45,18 @@ pub(crate) fn print_tenant(format: Format, cell: &Cell, tenant: Option<api::Tena
 /// Limits that a member has a bound for, which also holds with `none`.
 const BOUNDED: [&str; 5] = ["response_bytes_in_flight", "watchers", "connections", "leases", "request_bytes"];
 
-/// Warns of limits that are set higher than the member allows, and says where `none` has a bound.
+/// Warns of limits that are set higher than the member allows, and says what `none` means beside
+/// "no limit".
 pub(super) fn explain_limits(format: Format, set: &api::Limits, in_force: &api::Limits) {
+    let is_lifted_rate = |limit: &&TenantLimit| limit.name.ends_with("_per_second") && (limit.get)(set) == Some(0);
+    if let Some(TenantLimit { name, .. }) = TENANT_LIMITS.iter().find(is_lifted_rate) {
+        eprintln!(
+            "tenurectl: warning: {name} is set to none, so a flood is not slowed for other tenants. To remove a rate \
+             and keep that protection, use --{} default",
+            name.replace('_', "-")
+        );
+    }
+
     let mut bounded = Vec::new();
     for limit in TENANT_LIMITS.iter().filter(|limit| BOUNDED.contains(&limit.name)) {
         match ((limit.get)(set), (limit.get)(in_force).unwrap_or(0)) {
