@@ -55,11 +55,13 @@ pub(super) async fn sample(cell: Weak<Inner>, archiving: Arc<Archiving>) {
         }
 
         let is_trusted = confirmed_at.is_some_and(|at| at.elapsed() < TRUSTED);
-        if is_trusted && now() < Duration::from_secs(second) + LATE {
+        if is_trusted {
             let keeper = Arc::clone(&archiving.keeper);
             let leads = cell.lessor.led_term().is_some();
             let sample = move || {
-                keeper.sample(second.cast_signed(), leads, || cell.store.capture()).map_err(|fault| cell.report(fault))
+                // The clock is read after the view is taken, because this thread may start late.
+                let capture = || cell.store.capture_if(|| now() < Duration::from_secs(second) + LATE);
+                keeper.sample_if(second.cast_signed(), leads, capture).map_err(|fault| cell.report(fault))
             };
 
             let error = match tenure_tasks::spawn_blocking("backup-sample", sample).await {
@@ -77,7 +79,7 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
     while let Some(led) = led_term() {
         if let Some(term) = led {
             *archiving.leading.lock() = Some((Instant::now(), None));
-            archiving.keeper.note(None);
+            archiving.keeper.forget_attempt();
 
             let ended = async {
                 while led_term() == Some(led) {
@@ -90,7 +92,7 @@ pub(super) async fn write(cell: Weak<Inner>, archiving: Arc<Archiving>) {
             }
 
             *archiving.leading.lock() = None;
-            archiving.keeper.note(None);
+            archiving.keeper.forget_attempt();
         }
         sleep(LOOK_PERIOD).await;
     }

@@ -184,6 +184,15 @@ impl<E: Engine> Store<E> {
         (self.view(), journal.replace(Journal::default()))
     }
 
+    /// Internal. Does the same, unless `is_in_time` says no once the view is taken. The changes
+    /// then stay for the next capture.
+    #[doc(hidden)]
+    pub fn capture_if(&self, is_in_time: impl FnOnce() -> bool) -> Option<(Capture<E::View<'_>>, Option<Journal>)> {
+        let mut journal = self.shared.journal.lock();
+        let view = self.view();
+        if is_in_time() { Some((view, journal.replace(Journal::default()))) } else { None }
+    }
+
     /// Returns a view of all tenants.
     pub fn view(&self) -> Capture<E::View<'_>> {
         Capture(Arc::new(self.engine.view()))

@@ -318,13 +318,27 @@ impl<V: Reader> Keeper<V> {
         leads: bool,
         capture: impl FnOnce() -> (Capture<V>, Option<Journal>),
     ) -> Result<(), Fault> {
+        self.sample_if(seconds, leads, || Some(capture()))
+    }
+
+    /// Internal. Does the same, but leaves the second out if `capture` returns `None`.
+    #[doc(hidden)]
+    pub fn sample_if(
+        &self,
+        seconds: i64,
+        leads: bool,
+        capture: impl FnOnce() -> Option<(Capture<V>, Option<Journal>)>,
+    ) -> Result<(), Fault> {
         // A clock that was set back a little repeats seconds.
         if self.samples.lock().last_seconds.is_some_and(|last| (0..STEP_SECONDS_MAX).contains(&(last - seconds))) {
             return Ok(());
         }
 
         let is_journal_lost = self.is_journal_lost.swap(true, Ordering::Relaxed);
-        let (capture, journal) = capture();
+        let Some((capture, journal)) = capture() else {
+            self.is_journal_lost.store(is_journal_lost, Ordering::Relaxed);
+            return Ok(());
+        };
         let journal = if is_journal_lost { None } else { journal };
         let continues = journal.is_some();
 
@@ -368,6 +382,13 @@ impl<V: Reader> Keeper<V> {
             *self.written_at.lock() = Instant::now();
         }
         done.problem = error;
+    }
+
+    /// Internal. Forgets the last attempt, because this member begins or ceases to lead.
+    #[doc(hidden)]
+    pub fn forget_attempt(&self) {
+        self.done.lock().problem = None;
+        *self.written_at.lock() = Instant::now();
     }
 
     pub(super) fn count(&self, bytes: u64) {
@@ -480,6 +501,19 @@ mod tests {
         assert_eq!([1, 2].map(seconds_after), [1, 2]);
         assert!(tenure_tasks::catch("sample", || keeper.sample(3, true, || panic!("planted"))).is_err());
         assert_eq!([4, 5].map(seconds_after), [1, 2]);
+    }
+
+    #[test]
+    fn a_capture_that_comes_too_late_is_left_out_and_the_next_one_continues() {
+        let archive = Archive::open("file:///unused", OperatorKeys::parse(&[b'a'; 64]).unwrap()).unwrap();
+        let keeper = Keeper::new(&archive, Keep { seconds: 60, copies: 1 }, Sizes::default());
+        let state = StateMachine::open(Arc::new(MemoryEngine::default()), Arc::new(NoObserver)).unwrap();
+        for (second, is_in_time) in [(1, true), (2, false), (3, true)] {
+            keeper.sample_if(second, true, || state.store().capture_if(|| is_in_time)).unwrap();
+        }
+
+        let sampled = Vec::from_iter(keeper.samples.lock().seconds.iter().map(|second| second.seconds));
+        assert_eq!(sampled, [1, 3]);
     }
 
     #[tokio::test(start_paused = true)]
