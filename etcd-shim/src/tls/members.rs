@@ -253,10 +253,18 @@ fn what_is_wrong(der: &CertificateDer<'_>, error: &rustls::Error, roots: &str) -
     let wrong = match error {
         rustls::Error::InvalidCertificate(error) => match error {
             CertificateError::ExpiredContext { not_after, .. } => {
-                format!("{}expired on {}", whose(validity.not_after, not_after), date(*not_after))
+                format!(
+                    "{}expired on {}, by this member's clock",
+                    whose(validity.not_after, not_after),
+                    date(*not_after)
+                )
             }
             CertificateError::NotValidYetContext { not_before, .. } => {
-                format!("{}is not valid before {}", whose(validity.not_before, not_before), date(*not_before))
+                format!(
+                    "{}is not valid before {}, so this member's clock is behind, or the signer's was ahead",
+                    whose(validity.not_before, not_before),
+                    date(*not_before)
+                )
             }
             CertificateError::UnknownIssuer => format!("is signed by {issuer}, a CA that {roots} does not have"),
             // A CA is found by its name first, so that a wrong key shows as a bad signature.

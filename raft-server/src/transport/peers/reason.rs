@@ -49,7 +49,9 @@ impl CertificateNotes {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not about certificates")]
     fn of_alert(&self, alert: AlertDescription) -> String {
         let wrong = match alert {
-            AlertDescription::CertificateExpired => "it has expired or is not valid yet, or its CA is so",
+            AlertDescription::CertificateExpired => {
+                "it has expired or is not valid yet, or its CA is so, by the clock there: check that clock first"
+            }
             AlertDescription::UnknownCA => "the CA that signed it is not trusted there",
             AlertDescription::DecryptError => "the CA that is trusted there has the same name but did not sign it",
             AlertDescription::BadCertificate => {
