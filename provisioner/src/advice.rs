@@ -19,6 +19,9 @@ const ADMINISTRATORS: &str = "it wants an administrator's certificate (URI tenur
 const HUNG_UP: &str = "the connection broke: is it a member's admin API, and --cert an administrator's certificate (URI \
                        tenure://admin)? The member's log says whom it refused";
 
+/// Advice for a connection that has worked.
+const BROKE: &str = "the connection broke, so it may be done or not: give the command again, which does no harm";
+
 /// Advice for a cell that has lost its majority.
 pub const MAJORITY_LOST: &str = "start the members that are down; if they are lost for good, see \"When the majority is gone\" in \
                                  docs/operations.md";
@@ -36,8 +39,20 @@ pub fn told(status: &Status) -> String {
 /// Returns what to do about an error. `None`: its text says so itself.
 pub fn next(status: &Status) -> Option<&'static str> {
     let text = status.message();
+    if text.ends_with(HUNG_UP) {
+        return None;
+    }
+
     let reason = RefusalReason::of(status).or_else(|| reason_of_older_member(text));
     reason.and_then(of_reason).or_else(|| of_foreign_text(text)).or_else(|| of_code(status.code()))
+}
+
+/// Adds what may be wrong with the flags, if a connection has broken at its first call.
+pub(crate) fn of_first_call(status: Status) -> Status {
+    if next(&status) != Some(BROKE) {
+        return status;
+    }
+    Status::new(status.code(), format!("{}: {HUNG_UP}", status.message()))
 }
 
 /// Returns how to repeat a revocation of all certificates issued before a time. Without that time
@@ -128,8 +143,8 @@ fn of_foreign_text(text: &str) -> Option<&'static str> {
         ("etcdserver: request timed out", AGAIN),
         ("context deadline exceeded", AGAIN),
         ("Timeout expired", AGAIN),
-        ("operation was canceled", HUNG_UP),
-        ("transport error", HUNG_UP),
+        ("operation was canceled", BROKE),
+        ("transport error", BROKE),
         (
             "etcdserver: server stopped",
             "the member is stopping: another one of the cell, with --endpoint, or the same when it is back",
@@ -159,16 +174,28 @@ fn of_code(code: Code) -> Option<&'static str> {
         Code::AlreadyExists => Some("take another name, or the one there is: tenurectl tenant get NAME"),
         Code::PermissionDenied | Code::Unauthenticated => Some(ADMINISTRATORS),
         Code::ResourceExhausted => Some("again in a moment; tenurectl top shows who uses it up"),
-        Code::Unavailable => Some(
-            "try again, or another member with --endpoint; whom it refused for want of an administrator's certificate, its log says",
-        ),
+        Code::Unavailable => Some("try again, or another member with --endpoint"),
         Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => Some(AGAIN),
         Code::OutOfRange => Some("say less at once"),
         Code::Unimplemented => Some("the member runs another release than this tenurectl: take the same"),
-        Code::Unknown => Some(HUNG_UP),
+        Code::Unknown => Some(BROKE),
         Code::Internal => Some("a fault of the member's: its log says more"),
         Code::DataLoss => Some("the member's data is damaged: its log says what, docs/operations.md what to do"),
     }
+}
+
+/// Returns what to do about a handshake that has failed for a date. `error` is the text of rustls.
+pub(crate) fn of_dates(error: &str) -> Option<&'static str> {
+    let parts = [
+        ("certificate not valid yet", "this machine's clock is behind, or the signer's was ahead: compare the clocks"),
+        ("certificate expired", "check this machine's clock, and if it is right, renew the member's certificate"),
+        (
+            "alert: CertificateExpired",
+            "by the member's clock, --cert has expired or is not valid yet: if openssl x509 -noout -dates shows that it \
+             is valid, correct the member's clock",
+        ),
+    ];
+    parts.into_iter().find_map(|(part, next)| error.contains(part).then_some(next))
 }
 
 /// Returns what to do about a member that cannot be reached.
@@ -255,14 +282,38 @@ mod tests {
             (Code::OutOfRange, "Error, decoded message length too large", "say less"),
             (Code::Unimplemented, "", "release"),
             (Code::Internal, "signing failed", "its log"),
-            (Code::Unknown, "transport error", "whom it refused"),
-            (Code::Cancelled, "operation was canceled", "whom it refused"),
+            (Code::Unknown, "transport error", "give the command again"),
+            (Code::Cancelled, "operation was canceled", "give the command again"),
             (Code::DataLoss, "etcdserver: corrupt cluster", "docs/operations.md"),
         ] {
             let said = told(&Status::new(code, text));
             assert!(said.starts_with(text) && said.contains(wanted), "{code:?} {text:?}: {said}");
             assert!(said.contains(&format!("({code:?})")) && !said.contains('\n') && !said.starts_with(' '), "{said}");
         }
+    }
+
+    #[test]
+    fn only_the_first_call_of_a_connection_guesses_about_certificates() {
+        let broken = || Status::unknown("transport error");
+        assert_eq!(told(&of_first_call(broken())).matches("the connection broke").count(), 1);
+        assert!(told(&of_first_call(broken())).contains("administrator's certificate"));
+        assert!(!told(&broken()).contains("certificate"));
+    }
+
+    #[test]
+    fn a_wrong_date_is_called_a_clock() {
+        use rustls::pki_types::UnixTime;
+        use rustls::{AlertDescription, CertificateError, Error};
+
+        let time = UnixTime::now();
+        for error in [
+            Error::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before: time }),
+            Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after: time }),
+            Error::AlertReceived(AlertDescription::CertificateExpired),
+        ] {
+            assert!(of_dates(&error.to_string()).is_some_and(|next| next.contains("clock")), "{error}");
+        }
+        assert_eq!(of_dates(&Error::InvalidCertificate(CertificateError::UnknownIssuer).to_string()), None);
     }
 
     #[test]

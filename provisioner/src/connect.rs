@@ -59,12 +59,15 @@ pub enum ConnectError {
     File { file: String, error: rustls::pki_types::pem::Error },
     #[error("use {file}: {error}")]
     Tls { file: String, error: rustls::Error },
-    #[error("reach {endpoint}: {error}: {}", advice_for(.endpoint, *.kind))]
+    #[error("reach {endpoint}: {error}: {}", advice_for(.endpoint, .error, *.kind))]
     Transport { endpoint: String, error: String, kind: Option<ErrorKind> },
 }
 
-fn advice_for(endpoint: &str, kind: Option<ErrorKind>) -> &'static str {
-    if endpoint.starts_with(kubectl::SCHEME) { kubectl::advice(kind) } else { advice::of_connecting(kind) }
+fn advice_for(endpoint: &str, error: &str, kind: Option<ErrorKind>) -> &'static str {
+    if endpoint.starts_with(kubectl::SCHEME) {
+        return kubectl::advice(kind);
+    }
+    advice::of_dates(error).unwrap_or_else(|| advice::of_connecting(kind))
 }
 
 /// Connects to one member. `endpoint` is `unix:PATH` or `https://HOST:PORT`.

@@ -20,10 +20,11 @@ pub struct ClockFault {
 }
 
 impl ClockFault {
-    /// Returns whether a moment lies within the fault, by the right clock or by the wrong one.
+    /// Returns whether the backup's state of a moment may have a time of the wrong clock. A slow
+    /// clock has written earlier seconds again. The right clock replaces those of a fast one.
     fn covers(self, seconds: i64) -> bool {
         let first = self.from_seconds.saturating_add(self.ahead_seconds.min(0));
-        let last = self.until_seconds.unwrap_or(i64::MAX).saturating_add(self.ahead_seconds.max(0));
+        let last = self.until_seconds.unwrap_or(i64::MAX);
         (first..=last).contains(&seconds)
     }
 
@@ -114,6 +115,12 @@ mod tests {
         faults.note_right(3_000);
         let read = ClockFaults::of_label(Some(&faults.to_label()));
         assert_eq!([879, 880, 2_000, 2_001].map(|seconds| read.at(seconds).is_some()), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_fast_clock_casts_no_doubt_on_moments_after_its_correction() {
+        let faults = ClockFaults::of_label(Some(&"1000..1030:3600".to_string()));
+        assert_eq!([1_030, 1_031].map(|seconds| faults.at(seconds).is_some()), [true, false]);
     }
 
     #[test]

@@ -34,8 +34,19 @@ pub enum EtcdError {
 }
 
 impl EtcdError {
-    /// Returns the error of a call. If nothing has responded, it is one of the connection.
+    /// Returns the error of a call on a connection that has worked. So a broken connection says
+    /// nothing about the flags.
     pub(crate) fn of_call(endpoint: &str, status: Status) -> EtcdError {
+        let status = match std::error::Error::source(&status) {
+            Some(cause) => Status::unavailable(format!("the connection broke: {}", innermost(cause))),
+            None => status,
+        };
+        EtcdError::Call { endpoint: endpoint.to_string(), status }
+    }
+
+    /// Returns the error of a connection's first call. If nothing has responded, it is one of the
+    /// connection.
+    pub(crate) fn of_first_call(endpoint: &str, status: Status) -> EtcdError {
         let endpoint = endpoint.to_string();
         match std::error::Error::source(&status) {
             Some(cause) => EtcdError::Transport { endpoint, error: innermost(cause) },
@@ -96,6 +107,9 @@ pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
+const ACCESS_DENIED: (&str, &str) =
+    ("AccessDenied", "a cell answers so for a suspended tenant or a revoked certificate: see tenurectl tenant get");
+
 /// Returns what to do about an etcd that cannot be reached, by the text of the innermost error.
 fn of_connecting(endpoint: &str, error: &str) -> &'static str {
     let wanted = [
@@ -105,7 +119,7 @@ fn of_connecting(endpoint: &str, error: &str) -> &'static str {
         ("NotValidForName", "its certificate names other hosts: use one of those in --from"),
         ("CertificateRequired", "it wants a client certificate: give --from-cert and --from-key"),
         ("certificate required", "it wants a client certificate: give --from-cert and --from-key"),
-        ("AccessDenied", "a cell answers so for a suspended tenant or a revoked certificate: see tenurectl tenant get"),
+        ACCESS_DENIED,
         ("received fatal alert", "it refused the certificate: --from-cert must be signed by the etcd's client CA"),
         ("InvalidContentType", "it speaks no TLS: name it with http://"),
         ("handshake eof", "it speaks no TLS: name it with http://"),
@@ -129,6 +143,8 @@ fn of_connecting(endpoint: &str, error: &str) -> &'static str {
 
 fn next_of_call(status: &Status) -> &'static str {
     let wanted = [
+        ACCESS_DENIED,
+        ("the connection broke", "the log of that server says why"),
         ("invalid user ID or password", "--from-user is wrong"),
         ("authentication is not enabled", "leave out --from-user"),
         ("user name is empty", "it has users: give one with the role root, as --from-user USER:PASSWORD"),
@@ -158,6 +174,16 @@ fn next_of_call(status: &Status) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_call_of_a_connection_guesses_about_tls() {
+        let reset = || Status::from_error(Box::new(std::io::Error::other("connection reset")));
+        assert!(EtcdError::of_first_call("http://etcd:2379", reset()).to_string().contains("it may want TLS"));
+
+        let later = EtcdError::of_call("http://etcd:2379", reset());
+        assert!(later.may_pass() && later.to_string().contains("the connection broke: connection reset"));
+        assert!(!later.to_string().contains("TLS"));
+    }
 
     // A mirror that starts while a member is replaced must try again.
     #[test]

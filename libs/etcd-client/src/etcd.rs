@@ -99,12 +99,12 @@ impl Etcd {
         if let Some((name, password)) = &address.user {
             let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
             let mut client = AuthClient::new(etcd.channel.clone());
-            let token = etcd.within(client.authenticate(login)).await?.token;
+            let token = etcd.first_call(client.authenticate(login)).await?.token;
             etcd.token = token.parse().ok();
         }
 
         let mut client = MaintenanceClient::new(etcd.channel.clone());
-        let status = etcd.within(client.status(etcd.request(StatusRequest {}))).await?;
+        let status = etcd.first_call(client.status(etcd.request(StatusRequest {}))).await?;
         if status.is_learner {
             return Err(EtcdError::Learner { endpoint: etcd.endpoint });
         }
@@ -298,6 +298,13 @@ impl Etcd {
             request.metadata_mut().insert(TOKEN, token.clone());
         }
         request
+    }
+
+    /// Makes a call on a connection that has not worked yet.
+    async fn first_call<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, EtcdError> {
+        let answer = tokio::time::timeout(CALL_TIMEOUT, call).await;
+        let answer = answer.map_err(|_| EtcdError::Timeout { endpoint: self.endpoint.clone() })?;
+        answer.map(Response::into_inner).map_err(|status| EtcdError::of_first_call(&self.endpoint, status))
     }
 
     pub(crate) async fn within<T>(

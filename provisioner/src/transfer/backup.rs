@@ -10,7 +10,7 @@ use tenure_admin_api::v1 as api;
 pub use tenure_archive::Until;
 use tenure_archive::source_name::SourceName;
 use tenure_archive::summary::FolderSummary;
-use tenure_archive::wrong_clock::{CLOCK_OFF_LABEL, ClockFaults};
+use tenure_archive::wrong_clock::CLOCK_OFF_LABEL;
 use tenure_archive::{ArchiveError, FoundTenant, PastEnd, PastFacts, PastPart, StoredBackup};
 use tenure_storage::{HistoryEnd, Piece, Profile, Revision};
 use tokio::sync::mpsc::{self, Sender};
@@ -173,8 +173,7 @@ impl BackupReader {
             }
         };
 
-        let fault = ClockFaults::of_label(label.as_ref()).at(seconds)?;
-        Some(TransferNotice::ClockWasOff { seconds, ahead_seconds: fault.ahead_seconds })
+        TransferNotice::of_clock(label.as_ref(), seconds)
     }
 
     /// Finds a tenant as it was. Nothing is written for that.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tenure_archive::wrong_clock::ClockFaults;
+
 use super::error::TransferError;
 use crate::cells::{CellsError, Reached};
 use crate::fleet::life::{Evidence, has_ca_of};
@@ -175,16 +177,20 @@ pub enum TransferNotice {
     #[error("warning: {0:?} is restored, and may still lack acknowledged writes: tenurectl check says what to do")]
     StillMissesWrites(String),
     #[error(
-        "warning: at that time the clock of the cell's leader was {} s {}, and the backup has that clock's times. So \
-         this is the state of about {}: for the moment that you have named, take {}, or find it with tenant log",
-        .ahead_seconds.unsigned_abs(), if *.ahead_seconds < 0 { "slow" } else { "fast" },
-        moment(.seconds.saturating_sub(*.ahead_seconds).saturating_mul(1_000)),
-        moment(.seconds.saturating_add(*.ahead_seconds).saturating_mul(1_000))
+        "warning: the clock of the cell's leader was wrong near {}, and the backup has that clock's times. So a restore \
+         may give the state of another moment, or none: look first with tenant log, or at a copy that --as restores",
+        moment(.seconds.saturating_mul(1_000))
     )]
     ClockWasOff { seconds: i64, ahead_seconds: i64 },
 }
 
 impl TransferNotice {
+    /// Returns a warning if a cell's label of wrong clocks covers this second.
+    pub(super) fn of_clock(label: Option<&String>, seconds: i64) -> Option<Self> {
+        let fault = ClockFaults::of_label(label).at(seconds)?;
+        Some(TransferNotice::ClockWasOff { seconds, ahead_seconds: fault.ahead_seconds })
+    }
+
     /// Returns what may be wrong with bringing tenants of a folder back in a cell.
     pub(super) fn of_evidence(evidence: &Evidence, cell: &str, folder: &str) -> impl Iterator<Item = Self> {
         let has_ca =

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tenure_admin_api::v1 as api;
 use tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 use tenure_archive::loss::Loss;
+use tenure_archive::wrong_clock::CLOCK_OFF_LABEL;
 use tenure_storage::HistoryEnd;
 use tenure_storage::rise::raised_revision;
 
@@ -148,7 +149,7 @@ pub async fn prepare<F: RestoreFleet>(
             of_file(fleet, source, &options.new, report).await?
         }
         RestoreSource::Past { tenant, until, store } => {
-            of_past(fleet, tenant, *until, store.as_ref(), &options).await?
+            of_past(fleet, tenant, *until, store.as_ref(), &options, report).await?
         }
     };
 
@@ -305,6 +306,7 @@ async fn of_past<F: RestoreFleet>(
     until: Until,
     store: Option<&NamedStore>,
     options: &RestoreOptions,
+    report: Reporter<'_>,
 ) -> Result<(Home, FoundSource), F::Error> {
     let to = &options.new.name;
     let mut cells = fleet.candidates(name).await?;
@@ -330,6 +332,13 @@ async fn of_past<F: RestoreFleet>(
     }
 
     let past = locate(&cells, store, WantedPast { name, until, present: present.as_ref() }).await;
+    if past.is_err()
+        && let (Until::Seconds(seconds), Some(cell)) = (until, cells.first_mut())
+        && let Ok(Some(default)) = cell.tenant("default").await
+        && let Some(warning) = TransferNotice::of_clock(default.labels.get(CLOCK_OFF_LABEL), seconds)
+    {
+        report.notice(warning);
+    }
     let mut past = past.map_err(|error| in_backup(name, error))?;
     if to != name {
         let replaces = options.new.replace && occupant(&cells, to).await?.is_some();

@@ -92,7 +92,7 @@ fn the_socket_of_any_member_answers_for_the_cell() {
     assert_eq!(site.data("cell list")[0]["endpoints"].as_array().unwrap().len(), 3, "check has followed the members");
     site.must(&format!("cell add west {}", Site::flags_of(&site.cells[0])));
     site.cells[0].all[2].stop();
-    site.await_problem(r#"no answer from member "m3""#);
+    site.await_problem(r#"member "m3" is down"#);
     assert!(site.data("cell retire west")["needs"].to_string().contains("a member may have clients"));
 }
 
@@ -163,8 +163,7 @@ fn a_restore_says_that_the_leaders_clock_was_off() {
     let created_seconds = tenure_cell::now_ms() / 1_000;
     let restore = format!("tenant restore acme --at {} --as copy --dry-run", created_seconds + 2);
     site.wait("the backup has acme", || site.run(&restore).status.success());
-    let warns =
-        || String::from_utf8_lossy(&site.run(&restore).stderr).contains(" s slow, and the backup has that clock");
+    let warns = || String::from_utf8_lossy(&site.run(&restore).stderr).contains("the cell's leader was wrong near");
     assert!(!warns());
 
     site.cells[0].all.iter().find(|machine| machine.leads()).unwrap().set_clock(-120_000);
