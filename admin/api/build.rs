@@ -26,6 +26,7 @@ const LATER_METHODS: &[&str] = &[
     "read_key",
     "list_all_tenants",
     "list_many_credentials",
+    "get_waits",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated

@@ -235,6 +235,12 @@ impl Cell {
         self.0.lacks_room()
     }
 
+    /// Internal. Returns the time since this member was opened.
+    #[doc(hidden)]
+    pub fn uptime(&self) -> std::time::Duration {
+        self.0.opened_at.elapsed()
+    }
+
     /// Returns the state of the data directory's disk.
     pub fn disk(&self) -> &Disk {
         &self.0.disk

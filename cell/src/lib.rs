@@ -111,11 +111,13 @@ pub use crate::config::{AutoCompactionFlags, CellConfig, ClusterState, EngineFla
 pub use crate::identity::{ids, urls};
 pub use crate::member::comparisons::Agreement;
 #[doc(hidden)]
-pub use crate::member::health::{CellHealth, Majority};
+pub use crate::member::health::{CellHealth, Majority, MemberNotes};
 pub use crate::member::health::{MemberHealth, MemberState, majority_lost, problems};
 #[doc(hidden)]
 pub use crate::member::inner::AdminAnswers;
 pub use crate::member::inner::MOVE_KNOWN;
+#[doc(hidden)]
+pub use crate::member::problems::{MemberProblem, ProblemKind};
 #[doc(hidden)]
 pub use crate::member::tenant_changes::ChangedTenants;
 pub use crate::membership::bootstrap::BootstrapError;

@@ -18,6 +18,7 @@ pub(crate) use tenure_admin::Sharing;
 pub(crate) use tenure_admin_api::{ADMIN_URI, TENANT_URI_PREFIX};
 use tenure_admin_api::{MOVE_NAME_PREFIX, PASSES_ON_URI_PREFIX, READ_ONLY_ADMIN_URI};
 
+use tenure_cell::fairness::waits::Waits;
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
 
 use crate::known_client::KnownClient;
@@ -75,6 +76,14 @@ impl ConnectionIdentity {
     /// Returns [`Tenant::is_left_behind`] of the tenant that admitted the connection.
     pub(crate) fn is_left_behind(&self) -> bool {
         matches!(&self.admitted, Admitted::By(tenant) if tenant.is_left_behind())
+    }
+
+    /// Returns the waits of the tenant that admitted the connection.
+    pub(crate) fn waits(&self) -> Option<&Waits> {
+        match &self.admitted {
+            Admitted::By(tenant) => tenant.waits(),
+            Admitted::NotAsked | Admitted::ByNone => None,
+        }
     }
 
     /// Returns the tenant's name.

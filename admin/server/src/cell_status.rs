@@ -1,7 +1,7 @@
 //! The calls that describe the cell and its members, and set the cell's default limits.
 
-use tenure_admin_api::v1::{self as api, get_cell_response};
-use tenure_cell::{DEFAULT_TENANT, Majority, MemberState, Stall, now_ms};
+use tenure_admin_api::v1::{self as api, get_cell_response, member_problems};
+use tenure_cell::{DEFAULT_TENANT, Majority, MemberNotes, MemberState, Stall, now_ms};
 use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{Limit, TenantId};
 use tonic::Status;
@@ -84,8 +84,7 @@ impl AdminCalls {
             member.differing_tenants = differing.map(|(_, id)| name(*id)).collect();
 
             let of = health.members.iter().find(|of| of.member.id == member.id);
-            let copying = health.copying.iter().find(|(id, _)| *id == member.id);
-            member.health = of.map(|of| health_of(&of.state, copying.map_or("", |(_, progress)| progress)));
+            member.health = of.map(|of| health_of(&of.state));
         }
 
         cell.certificates_not_after_seconds.extend(self.host.certificates_not_after_seconds());
@@ -95,7 +94,8 @@ impl AdminCalls {
 
     /// Returns the kind of the problem that [`AdminCalls::cell_status`] puts into words.
     pub(super) async fn cell_problem(&self) -> api::GetCellProblemResponse {
-        let problem = match self.cell.cell_health().await.majority {
+        let health = self.cell.cell_health().await;
+        let problem = match health.majority {
             Majority::Lost { .. } => api::CellProblem::MajorityLost,
             Majority::NotBegun => api::CellProblem::NotBegun,
             Majority::Answers if self.awaits_backup().is_some() => api::CellProblem::AwaitsBackup,
@@ -107,6 +107,18 @@ impl AdminCalls {
             problem: problem.into(),
             created_at_ms: default.as_ref().map(|default| default.profile().created_at_ms),
             default_id: default.map_or(0, |default| default.id().0),
+            members: health.notes.into_iter().map(|notes| self.problems_of(notes)).collect(),
+        }
+    }
+
+    fn problems_of(&self, notes: MemberNotes) -> api::MemberProblems {
+        let MemberNotes { id, problems, copied_bytes, copy_seconds_left: seconds_left } = notes;
+        let copy = |(copied_bytes, whole_bytes)| member_problems::Copy { copied_bytes, whole_bytes, seconds_left };
+        api::MemberProblems {
+            id,
+            name: self.cell.membership().member(id).map(|member| member.name.clone()).unwrap_or_default(),
+            problems: problems.into_iter().map(|(kind, text)| member_problems::Problem { kind, text }).collect(),
+            copy: copied_bytes.map(copy),
         }
     }
 
@@ -151,10 +163,10 @@ impl AdminCalls {
     }
 }
 
-fn health_of(state: &MemberState, progress: &str) -> get_cell_response::Health {
+fn health_of(state: &MemberState) -> get_cell_response::Health {
     match state {
         MemberState::Up { entries_behind } => {
-            get_cell_response::Health { is_up: true, reason: progress.to_string(), entries_behind: *entries_behind }
+            get_cell_response::Health { is_up: true, reason: String::new(), entries_behind: *entries_behind }
         }
         MemberState::Down { reason } => {
             get_cell_response::Health { is_up: false, reason: reason.clone(), entries_behind: None }

@@ -52,6 +52,7 @@ mod service;
 mod space;
 mod tenants;
 mod usage;
+mod waits;
 
 pub use crate::access::{check_read_only, share};
 pub use crate::audit::{AUDIT, AuditedCall, AuditedCaller, Line};

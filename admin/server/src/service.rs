@@ -252,6 +252,7 @@ calls! {
     ReadOnly get_member_report(GetMemberReportRequest) -> api::GetMemberReportResponse = get_member_report,
     ReadOnly get_member(GetMemberRequest) -> api::GetMemberResponse = get_member,
     ReadOnly list_clients(ListClientsRequest) -> api::ListClientsResponse = list_clients,
+    ReadOnly get_waits(GetWaitsRequest) -> api::GetWaitsResponse = get_waits,
     ReadOnly get_signed_from(GetSignedFromRequest) -> api::GetSignedFromResponse = get_signed_from,
     Full adopt_cell(AdoptCellRequest) -> api::AdoptCellResponse = adopt_cell,
     Full compact_restore(CompactRestoreRequest) -> api::CompactRestoreResponse = compact_restore,

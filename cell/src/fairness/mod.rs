@@ -18,6 +18,9 @@
 //! the task waits for a turn. A large read goes to the reading threads, and its response is
 //! reserved before it grows.
 //!
+//! `waits.rs`, `cpu_wait.rs` and `apply_times.rs` only count, so that `tenurectl top` can say why a
+//! tenant is slow.
+//!
 //! What must hold: overload by one tenant slows or refuses that tenant. Every queue has a limit,
 //! and every tenant has something for certain: one step, one turn or a floor of bytes, whatever the
 //! others do.
@@ -27,6 +30,9 @@
 
 pub mod allocator;
 pub mod answer_bytes;
+pub(crate) mod apply_times;
+#[doc(hidden)]
+pub mod cpu_wait;
 #[doc(hidden)]
 pub mod flush_wait;
 mod last_active;
@@ -41,6 +47,8 @@ pub mod task_turns;
 pub mod thread_priority;
 pub mod turn_budget;
 pub mod usage;
+#[doc(hidden)]
+pub mod waits;
 pub(crate) mod write_pace;
 mod write_speed;
 pub(crate) mod write_window;

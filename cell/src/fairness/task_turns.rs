@@ -38,6 +38,7 @@ use parking_lot::Mutex;
 use tenure_storage::TenantId;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::fairness::apply_times::ApplyTimes;
 use crate::fairness::flush_wait::Flushes;
 use crate::fairness::last_active::LastActive;
 use crate::fairness::memory::usable_processors;
@@ -46,6 +47,7 @@ use crate::fairness::pace::{Allowance, Company};
 use crate::fairness::recent_cpu::{LEVELS, MODEST_LEVEL};
 use crate::fairness::turn_budget::TurnBudget;
 use crate::fairness::usage::TenantUse;
+use crate::fairness::waits::Hold;
 use crate::fairness::write_pace::{WRITER_ACTIVE_FOR, WriteCost, WritePace};
 use crate::fairness::write_window::{InWindow, WriteLines, WriteWindow};
 
@@ -73,6 +75,7 @@ pub struct Turns {
     modest_turns: LastActive,
     modest_writes: LastActive,
     writes: WritePace,
+    pub(crate) apply_times: ApplyTimes,
     window: WriteWindow,
     unpaced_large: OpenWrites,
     held: Mutex<Held>,
@@ -120,6 +123,7 @@ impl Turns {
             modest_turns: LastActive::default(),
             modest_writes: LastActive::default(),
             writes: WritePace::default(),
+            apply_times: ApplyTimes::default(),
             window: WriteWindow::default(),
             unpaced_large: OpenWrites::default(),
             held: Mutex::default(),
@@ -216,6 +220,7 @@ impl Turns {
         engine: &impl Flushes,
     ) -> InWindow<'a> {
         used.pace.rests.fetch_add(1, Ordering::Relaxed);
+        let _holding = used.waits().holding(Hold::Pace);
         self.window.enter(&used.write_lines, bytes, cost_bytes, engine).await
     }
 
@@ -399,7 +404,10 @@ impl Turn {
         let is_paced = company == Company::BesideModest;
         if is_paced && self.in_line.is_none() && pace.is_loud(&turns.allowance, began) {
             let woken = Arc::clone(woken);
-            self.in_line = Some(Box::pin(async move { woken.used.pace.line_up(&woken.turns.allowance).await }));
+            self.in_line = Some(Box::pin(async move {
+                let _holding = woken.used.waits().holding(Hold::Pace);
+                woken.used.pace.line_up(&woken.turns.allowance).await
+            }));
         }
         let _first_in_line = match &mut self.in_line {
             Some(in_line) if is_paced => Some(ready!(in_line.as_mut().poll(&mut own))),

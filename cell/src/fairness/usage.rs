@@ -29,6 +29,7 @@ use crate::error::CellError;
 use crate::fairness::limits::limit_of;
 use crate::fairness::pace::TenantPace;
 use crate::fairness::recent_cpu::Recent;
+use crate::fairness::waits::{Hold, Waits};
 use crate::fairness::write_window::WriteLines;
 
 /// Longest wait for a rate. After it, the client is told to try again.
@@ -159,6 +160,7 @@ pub struct TenantUse {
     held_back: [AtomicU64; Reason::ALL.len()],
     cpu_ns: AtomicU64,
     recent: Recent,
+    waits: Waits,
     pub(super) pace: TenantPace,
     pub(crate) write_lines: WriteLines,
     tenant_number: u32,
@@ -200,7 +202,7 @@ impl TenantUse {
                 Some(Duration::ZERO) => {}
                 Some(wait) => {
                     self.count(Reason::Requests);
-                    tokio::time::sleep(wait).await;
+                    self.wait(Hold::Limit, wait).await;
                 }
             }
         }
@@ -213,7 +215,7 @@ impl TenantUse {
                 Some(Duration::ZERO) => {}
                 Some(wait) => {
                     self.count(Reason::Bytes);
-                    tokio::time::sleep(wait).await;
+                    self.wait(Hold::Limit, wait).await;
                 }
             }
         }
@@ -258,7 +260,7 @@ impl TenantUse {
             self.bulk_writes.fetch_add(1, Ordering::Relaxed);
             let wait = wait.ok_or(CellError::TooManyRequests)?;
             let mut unused = UnusedTokens(&self.written_bytes, bytes);
-            tokio::time::sleep(wait).await;
+            self.wait(Hold::Engine, wait).await;
             unused.1 = 0;
         }
         Ok(())
@@ -313,9 +315,20 @@ impl TenantUse {
         let held = self.refusals_held.fetch_add(1, Ordering::Relaxed);
         let _held = OpenCount { of: Arc::clone(self), counter: |of| &of.refusals_held };
         if held < REFUSALS_HELD_MAX {
-            tokio::time::sleep(WAIT_MAX).await;
+            self.wait(Hold::Limit, WAIT_MAX).await;
         }
         self.refuse(reason)
+    }
+
+    async fn wait(&self, hold: Hold, time: Duration) {
+        let _holding = self.waits.holding(hold);
+        tokio::time::sleep(time).await;
+    }
+
+    /// Internal. Returns what the tenant has waited for.
+    #[doc(hidden)]
+    pub fn waits(&self) -> &Waits {
+        &self.waits
     }
 
     fn refuse(&self, reason: Reason) -> CellError {
@@ -420,6 +433,7 @@ mod tests {
             drop(used.begin_request(&profile).await.unwrap());
         }
         assert!(begun.elapsed() > Duration::from_millis(900), "two at once, then two a second");
+        assert_eq!(used.waits().held_by(Hold::Limit), begun.elapsed());
         used.requests.take(1_000, 2, Instant::now());
         let begun = Instant::now();
         assert!(matches!(used.begin_request(&profile).await, Err(CellError::TooManyRequests)));

@@ -106,6 +106,14 @@ impl Disk {
         self.is_full.load(Ordering::Relaxed)
     }
 
+    /// Returns whether less than a tenth of the disk is free beyond the reserve, as the alert
+    /// `TenureDiskAlmostFull` does. Ten times the reserve is always enough, because a little data
+    /// on a large disk of other programs needs no more.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let enough_bytes = self.reserve_bytes().max(RESERVE_BYTES_DEFAULT).saturating_mul(10);
+        self.spare_bytes() < enough_bytes.min(self.total_bytes() / 10)
+    }
+
     /// Returns the flag that keeps raft-server from adding to the log.
     pub fn append_paused(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.append_paused)

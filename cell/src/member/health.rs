@@ -101,8 +101,19 @@ impl Majority {
 pub struct CellHealth {
     pub members: Arc<[MemberHealth]>,
     pub majority: Majority,
-    /// The members that fetch a copy of the state, by id, each with its progress in words.
-    pub copying: Vec<(u64, String)>,
+    /// What the members that answer say of themselves.
+    pub notes: Vec<MemberNotes>,
+}
+
+/// Internal. What one member says of itself.
+#[derive(Clone, Debug)]
+pub struct MemberNotes {
+    pub id: u64,
+    /// The kind and the text of each problem. A newer member may have other kinds than this one.
+    pub problems: Vec<(String, String)>,
+    /// While it fetches a copy of the state: the bytes that it has, and those of the whole.
+    pub copied_bytes: Option<(u64, u64)>,
+    pub copy_seconds_left: Option<u64>,
 }
 
 impl CellHealth {
@@ -121,7 +132,7 @@ impl CellHealth {
             MemberState::Down { reason } => reason.starts_with(STALLED),
         };
         let voters = members.iter().filter(|of| !of.member.is_learner);
-        CellHealth { members: members.into(), majority: Majority::of(voters.map(answers)), copying: Vec::new() }
+        CellHealth { members: members.into(), majority: Majority::of(voters.map(answers)), notes: Vec::new() }
     }
 }
 

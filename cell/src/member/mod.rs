@@ -38,6 +38,7 @@ pub mod lessor;
 pub mod logins;
 pub(crate) mod memory_watch;
 mod others;
+pub(crate) mod problems;
 pub(crate) mod promotions;
 pub(crate) mod purge;
 pub(crate) mod reclaim;

@@ -218,6 +218,7 @@ impl raft::StateMachine for CellStateMachine {
         })?;
 
         self.turns.charge_writes(&self.costs, began);
+        self.turns.apply_times.add(&self.costs);
         self.background.reclaimer.count_writes(self.costs.iter().map(|cost| cost.writes).sum());
         answers.truncate(applied);
         Ok(answers)

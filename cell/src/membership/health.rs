@@ -20,10 +20,11 @@ use tonic::Code;
 
 use crate::administration::now_ms;
 use crate::cell::Cell;
-use crate::member::health::{CellHealth, Majority, MemberHealth, MemberState};
+use crate::member::health::{CellHealth, Majority, MemberHealth, MemberNotes, MemberState};
 use crate::member::inner::Inner;
+use crate::member::problems::MemberProblem;
 use crate::proto::peer_call::Call;
-use crate::proto::{PeerAnswer, PeerCall, StateAsked, TenantIds};
+use crate::proto::{CopyProgress, PeerAnswer, PeerCall, Problem, StateAsked, TenantIds};
 
 /// How long a member may take to answer. A request for the state of the cell is to be answered
 /// within a second.
@@ -32,6 +33,9 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(700);
 /// Longest age of a result that is used again. It bounds how often members are asked, however often
 /// clients ask.
 const ANSWER_AGE_MAX: Duration = Duration::from_millis(50);
+
+/// Round trips that one measurement makes, if they are short.
+const ROUND_TRIPS: usize = 4;
 
 #[derive(Debug)]
 enum Answer {
@@ -70,6 +74,18 @@ impl Cell {
         let health = self.0.ask_members().await;
         *last = Some((Instant::now(), health.clone()));
         health
+    }
+
+    /// Internal. Returns what is wrong with this member, the worst first.
+    #[doc(hidden)]
+    pub fn own_problems(&self) -> Vec<MemberProblem> {
+        self.0.problems()
+    }
+
+    /// Internal. Measures the round trip to each other member, by its id. Takes less than a second.
+    #[doc(hidden)]
+    pub async fn round_trips(&self) -> Vec<(u64, Duration)> {
+        join_all(self.0.other_ids().into_iter().map(async |id| (id, self.0.round_trip(id).await))).await
     }
 
     /// Returns whether another member serves that did so before this one started. The clients that
@@ -120,11 +136,11 @@ impl Inner {
         let majority = Majority::of(voters.map(|(_, answer)| !matches!(answer, Answer::Missing)));
         let has_majority = majority == Majority::Answers;
 
-        let copying = membership.members.iter().zip(&answers).filter_map(|(member, answer)| match answer {
-            Answer::State(state) if !state.copying.is_empty() => Some((member.id, state.copying.clone())),
-            Answer::State(_) | Answer::Nothing | Answer::Missing => None,
+        let notes = membership.members.iter().zip(&answers).filter_map(|(member, answer)| match answer {
+            Answer::State(state) => Some(notes_of(member.id, state)),
+            Answer::Nothing | Answer::Missing => None,
         });
-        let copying = copying.collect();
+        let notes = notes.collect();
 
         let stats = self.peers.stats();
         let health = membership.members.iter().zip(answers).map(|(member, answer)| {
@@ -144,7 +160,24 @@ impl Inner {
             };
             MemberHealth { member: member.clone(), state }
         });
-        CellHealth { members: health.collect(), majority, copying }
+        CellHealth { members: health.collect(), majority, notes }
+    }
+
+    /// Returns the shortest of a few round trips, because a busy processor delays only some of
+    /// them. A member that does not answer counts with the time for which it was awaited.
+    async fn round_trip(&self, id: u64) -> Duration {
+        let began = Instant::now();
+        let mut shortest = ANSWER_WITHIN;
+        for _ in 0..ROUND_TRIPS {
+            let asked = Instant::now();
+            if self.answer_of(id, StateAsked::default()).await.is_some() {
+                shortest = shortest.min(asked.elapsed());
+            }
+            if began.elapsed() > ANSWER_WITHIN / 3 {
+                break;
+            }
+        }
+        shortest
     }
 
     async fn ask_voter(&self, id: u64) -> OtherVoter {
@@ -211,7 +244,8 @@ impl Inner {
             commit_index: status.commit_index,
             stall: stall_text.unwrap_or_default(),
             is_verifying: self.turns_taken.load(Ordering::SeqCst) > 0,
-            copying: self.peers.copying().map(describe_copy).unwrap_or_default(),
+            copy: self.peers.copying().map(progress_of),
+            problems: self.problems().into_iter().map(told).collect(),
             is_unconfirmed: stall == Some(Stall::Confirm),
             waits_for_backup: self.retention.is_waiting(status.is_leader),
             ..PeerAnswer::default()
@@ -219,14 +253,25 @@ impl Inner {
     }
 }
 
-fn describe_copy(copy: Copying) -> String {
-    let percent = 100 - copy.rest_bytes.saturating_mul(100).div_ceil(copy.whole_bytes.max(1));
-    let left = match copy.time_left().map(|left| left.as_secs()) {
-        Some(seconds @ ..100) => format!(", about {seconds} s left"),
-        Some(seconds) => format!(", about {} min left", seconds.div_ceil(60)),
-        None => String::new(),
-    };
-    format!("has copied {percent} % of {} MiB{left}", copy.whole_bytes.div_ceil(1 << 20))
+fn progress_of(copy: Copying) -> CopyProgress {
+    CopyProgress {
+        copied_bytes: copy.whole_bytes.saturating_sub(copy.rest_bytes),
+        whole_bytes: copy.whole_bytes,
+        seconds_left: copy.time_left().map(|left| left.as_secs()),
+    }
+}
+
+fn told(problem: MemberProblem) -> Problem {
+    Problem { kind: problem.kind().name().to_string(), text: problem.to_string() }
+}
+
+fn notes_of(id: u64, state: &PeerAnswer) -> MemberNotes {
+    MemberNotes {
+        id,
+        problems: state.problems.iter().map(|problem| (problem.kind.clone(), problem.text.clone())).collect(),
+        copied_bytes: state.copy.map(|copy| (copy.copied_bytes, copy.whole_bytes)),
+        copy_seconds_left: state.copy.and_then(|copy| copy.seconds_left),
+    }
 }
 
 /// Reads the answer of another member.

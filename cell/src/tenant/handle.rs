@@ -20,6 +20,7 @@ use crate::error::CellError;
 use crate::fairness::answer_bytes::{InFlight, Reservation};
 use crate::fairness::limits::in_force;
 use crate::fairness::usage::TenantUse;
+use crate::fairness::waits::Waits;
 use crate::member::failure::log_undecodable;
 use crate::member::inner::{Inner, TenantParts};
 
@@ -126,6 +127,18 @@ impl Tenant {
     /// Returns the time that reading threads have worked for the tenant since this member started.
     pub fn read_time(&self) -> Duration {
         Duration::from_nanos(self.0.parts.read_ns.load(Ordering::Relaxed))
+    }
+
+    /// Internal. Returns the time that `apply` has worked for the tenant since this member started.
+    #[doc(hidden)]
+    pub fn apply_time(&self) -> Duration {
+        self.0.cell.turns.apply_times.of(self.id())
+    }
+
+    /// Internal. Returns what the tenant has waited for, if this is the handle of a connection.
+    #[doc(hidden)]
+    pub fn waits(&self) -> Option<&Waits> {
+        self.0.used.as_deref().map(TenantUse::waits)
     }
 
     /// Returns the cluster id that the tenant's clients see.

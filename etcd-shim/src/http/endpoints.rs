@@ -19,7 +19,7 @@ use crate::metrics::Sources;
 use crate::metrics::rpc::RpcMetrics;
 use crate::service::{ETCD_VERSION, STORAGE_VERSION};
 use tenure_cell::error::CellError;
-use tenure_cell::{Cell, DEFAULT_TENANT, Stall, Tenant};
+use tenure_cell::{Cell, DEFAULT_TENANT, MemberProblem, Stall, Tenant};
 
 /// One check of `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -284,10 +284,8 @@ async fn health(cell: &Cell, tenant: Option<&Tenant>, rpc_metrics: &RpcMetrics, 
         .find(|(name, kind)| has_alarm(tenant, *kind) && !excluded(name));
     let reason = if let Some((name, _)) = alarm {
         Some(format!("ALARM {name}"))
-    } else if cell.lacks_room() && !query.serializable && !excluded("NOSPACE") {
-        Some("DISK FULL".to_string())
-    } else if !query.serializable && cell.leader_id() == 0 {
-        Some("RAFT NO LEADER".to_string())
+    } else if let Some(reason) = cell.own_problems().into_iter().find_map(|problem| reason_of(problem, query)) {
+        Some(reason)
     } else {
         let read = if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };
         read.run(cell, tenant).await.err().map(|error| format!("RANGE ERROR:{error}"))
@@ -303,6 +301,24 @@ async fn health(cell: &Cell, tenant: Option<&Tenant>, rpc_metrics: &RpcMetrics, 
             let body = format!("{{\"health\":\"false\",\"reason\":{}}}\n", serde_json::Value::String(reason));
             error(StatusCode::SERVICE_UNAVAILABLE, &body)
         }
+    }
+}
+
+/// Returns how `/health` names a problem of the member, unless the query leaves it out.
+fn reason_of(problem: MemberProblem, query: &Query) -> Option<String> {
+    if query.serializable {
+        return None;
+    }
+
+    match problem {
+        MemberProblem::DiskFull | MemberProblem::OtherDisksFull => {
+            let is_excluded = query.exclude.iter().any(|name| name == "NOSPACE");
+            if is_excluded { None } else { Some("DISK FULL".to_string()) }
+        }
+        MemberProblem::NoLeader => Some("RAFT NO LEADER".to_string()),
+        // The read that follows fails for a stall, in etcd's words.
+        MemberProblem::Stalled(_) => None,
+        MemberProblem::DiskNearlyFull => None,
     }
 }
 

@@ -28,6 +28,7 @@ use tenure_cell::Tenant;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::answer_bytes::Reservation;
 use tenure_cell::fairness::usage::WAIT_MAX;
+use tenure_cell::fairness::waits::Hold;
 
 /// Length of gRPC's prefix of a message: a flag and four bytes of length.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -85,6 +86,7 @@ pub(crate) struct CountedBody<B> {
 /// A pause in reading the body. A limit may be lifted meanwhile. So the timer ends at least every
 /// [`WAIT_MAX`], to check whether the tenant still has to wait.
 struct Pause {
+    since: Instant,
     until: Instant,
     look: Pin<Box<Sleep>>,
 }
@@ -93,7 +95,7 @@ impl Pause {
     fn new(length: Duration) -> Self {
         let now = Instant::now();
         let until = now + length.min(PAUSE_MAX);
-        Pause { until, look: Box::pin(sleep_until(until.min(now + WAIT_MAX))) }
+        Pause { since: now, until, look: Box::pin(sleep_until(until.min(now + WAIT_MAX))) }
     }
 }
 
@@ -131,6 +133,9 @@ impl<B> CountedBody<B> {
     fn poll_pause(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while let Some(pause) = &mut self.pause {
             ready!(pause.look.as_mut().poll(context));
+            if let Some(traffic) = &self.traffic {
+                traffic.used().waits().hold(Hold::Limit, pause.look.deadline().saturating_duration_since(pause.since));
+            }
             // The pause never grows: what other requests of the tenant have sent meanwhile delays
             // those requests.
             let left = pause.until.saturating_duration_since(Instant::now()).min(self.owes());

@@ -30,6 +30,8 @@ const KEPT_FOR: Duration = Duration::from_secs(900);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trouble {
     Throttled,
+    LargeList,
+    WatchLags,
     DoesNotCompact,
     AlmostFull,
     CallsSlow,

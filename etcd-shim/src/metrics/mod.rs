@@ -13,6 +13,7 @@
 //! | `operations.rs` | puts, deletes, ranges and leases of the scraping tenant |
 //! | `rpc.rs` | calls, for each tenant |
 //! | `tenants.rs` | `tenure_tenant_*`, which compares all tenants |
+//! | `waits.rs` | those of them that say what a tenant waits for |
 //! | `choice.rs` | which tenants have such series of their own |
 //! | `text.rs` | Prometheus' text format |
 
@@ -24,6 +25,7 @@ mod operations;
 pub(crate) mod rpc;
 mod tenants;
 pub(crate) mod text;
+mod waits;
 
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
@@ -36,7 +38,8 @@ use crate::metrics::rpc::RpcMetrics;
 use crate::service::ETCD_VERSION;
 use crate::tls::reload::CertificateFiles;
 use tenure_cell::archive::Archiving;
-use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
+use tenure_cell::fairness::cpu_wait::CpuTimes;
+use tenure_cell::{Cell, DEFAULT_TENANT, ProblemKind, Tenant};
 
 /// Sources of a scrape beside the state of the cell. Cheap to clone.
 #[derive(Clone, Default)]
@@ -68,6 +71,7 @@ pub(crate) fn render(cell: &Cell, tenant: Option<&Tenant>, sources: &Sources) ->
         rpc_metrics.render_durations(&mut out);
         of_peers(&mut out, cell);
         of_comparisons(&mut out, cell);
+        of_problems(&mut out, cell);
         of_soundness(&mut out, cell);
         tenants::render(&mut out, cell, rpc_metrics, &sources.others, tenants::TENANTS_SHOWN_MAX);
         backup::render(&mut out, cell, sources.archiving.get());
@@ -96,12 +100,29 @@ fn of_comparisons(out: &mut String, cell: &Cell) {
     }
 }
 
+fn of_problems(out: &mut String, cell: &Cell) {
+    let problems = cell.own_problems();
+    let has = |kind| u8::from(problems.iter().any(|problem| problem.kind() == kind));
+
+    const NAME: &str = "tenure_member_problem";
+    family(out, NAME, "gauge", "1 while this member has this kind of problem, else 0");
+    for kind in ProblemKind::ALL {
+        let _ = writeln!(out, "{NAME}{{kind=\"{}\"}} {}", kind.name(), has(kind));
+    }
+
+    metric_table! {
+        out,
+        gauge "tenure_member_stalled" = has(ProblemKind::Stalled),
+            "1 if this member makes no progress and sends its clients to others, else 0";
+        gauge "tenure_disk_full" = has(ProblemKind::DiskFull),
+            "1 while this member refuses writes to keep its reserve of the disk, else 0";
+    }
+}
+
 fn of_soundness(out: &mut String, cell: &Cell) {
     let verified = cell.verified_at().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     metric_table! {
         out,
-        gauge "tenure_member_stalled" = u8::from(cell.stall().is_some()),
-            "1 if this member makes no progress and sends its clients to others, else 0";
         counter "tenure_task_panics_total" = tenure_tasks::panics(),
             "Panics in the threads and tasks of this process. Each is a bug, and the log names its task";
         gauge "tenure_data_verified_timestamp_seconds" = verified.as_secs(),
@@ -232,8 +253,6 @@ fn of_disk(out: &mut String, cell: &Cell) {
             "Bytes that the disk of the data directory has";
         gauge "tenure_disk_reserve_bytes" = disk.reserve_bytes(),
             "Bytes of the disk that are not given to clients: with fewer free, their writes are refused";
-        gauge "tenure_disk_full" = u8::from(disk.is_full()),
-            "1 while this member refuses writes to keep its reserve of the disk, else 0";
         gauge "tenure_disk_missing_bytes" = disk.missing_bytes(),
             "Bytes that must be freed before this member accepts writes again, else 0";
         gauge "tenure_engine_dead_bytes" = backlog.dead_bytes,
@@ -407,6 +426,14 @@ fn of_process(out: &mut String) {
             metric(out, name, "gauge", "Files and sockets that this process may have open", files);
         }
     }
+    let help = "Seconds for which the threads of this process were ready to run, and waited for a processor";
+    metric(
+        out,
+        "tenure_member_cpu_wait_seconds_total",
+        "counter",
+        help,
+        CpuTimes::of_this_process().waiting.as_secs_f64(),
+    );
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     metric(
         out,

@@ -22,6 +22,9 @@ use crate::process::log_limit::LogLimit;
 use crate::wire::headers::{find_header, service_and_method};
 use tenure_cell::Cell;
 use tenure_cell::fairness::usage::TenantUse;
+use tenure_cell::fairness::waits::SLOW_CALL;
+
+const KV_SERVICE: &str = "etcdserverpb.KV";
 
 const UNARY: &str = "unary";
 const SERVER_STREAM: &str = "server_stream";
@@ -399,6 +402,9 @@ impl RunningCall {
                 let took = began.elapsed();
                 let Traffic { counters, method } = &self.traffic;
                 counters.latency.observe(took);
+                if took >= SLOW_CALL && METHODS[*method].0 == KV_SERVICE {
+                    counters.used.waits().count_slow_call(took);
+                }
                 counters.of_member.observe((*method, METHODS[*method].1), code == Code::Ok, took);
                 if let Some(of_method) = self.traffic.method().latency.get() {
                     of_method.observe(took);

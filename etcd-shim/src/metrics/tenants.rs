@@ -20,6 +20,7 @@ use tenure_storage::{AlarmKind, SpaceCause, TenantId, TenantPhase};
 
 use super::choice::{Choice, Sighting, Trouble};
 use super::text::{buckets, family};
+use super::waits::{self, WaitSums, Warnings};
 use crate::metrics::rpc::{RpcMetrics, TenantTraffic};
 use tenure_cell::fairness::usage::Reason;
 use tenure_cell::{Cell, DEFAULT_TENANT, Tenant};
@@ -45,10 +46,11 @@ struct Counters {
     rests: u64,
     bulk_writes: u64,
     refused_for_space: [u64; SpaceCause::ALL.len()],
+    waits: WaitSums,
 }
 
 impl Counters {
-    fn of(traffic: TenantTraffic) -> Self {
+    fn of(tenant: &Tenant, traffic: TenantTraffic) -> Self {
         let mut held_back = [0; Reason::ALL.len()];
         for (sum, (_, times)) in held_back.iter_mut().zip(traffic.used.held_back()) {
             *sum = times;
@@ -61,6 +63,7 @@ impl Counters {
             held_back,
             rests: traffic.used.rests(),
             bulk_writes: traffic.used.bulk_writes(),
+            waits: WaitSums::of(tenant, &traffic.used),
             ..Counters::default()
         }
     }
@@ -72,6 +75,7 @@ impl Counters {
         add(&mut self.sent_bytes, before.sent_bytes, now.sent_bytes);
         add(&mut self.rests, before.rests, now.rests);
         add(&mut self.bulk_writes, before.bulk_writes, now.bulk_writes);
+        self.waits.add(&before.waits, &now.waits);
         for (at, sum) in self.held_back.iter_mut().enumerate() {
             add(sum, before.held_back[at], now.held_back[at]);
         }
@@ -178,6 +182,7 @@ struct Shown {
     watchers: u64,
     connections: u64,
     alarms: BTreeMap<&'static str, u64>,
+    warnings: Warnings,
     /// Revision and compact revision.
     revisions: Option<(i64, i64)>,
 }
@@ -199,7 +204,11 @@ impl Shown {
         let refused_for_space = tenant.reader().applied_counts().refused_for_space;
         Shown {
             connections: traffic.as_ref().map_or(0, |traffic| traffic.used.connections() as u64),
-            counters: Counters { refused_for_space, ..traffic.map(Counters::of).unwrap_or_default() },
+            warnings: traffic.as_ref().map(|traffic| Warnings::of(&traffic.used)).unwrap_or_default(),
+            counters: Counters {
+                refused_for_space,
+                ..traffic.map(|traffic| Counters::of(tenant, traffic)).unwrap_or_default()
+            },
             stored_bytes: state.db_size_bytes(),
             live_bytes: state.db_in_use_bytes(),
             quota_bytes: u64::try_from(tenant.quota_bytes()).unwrap_or(0),
@@ -220,6 +229,7 @@ impl Shown {
             sum.keys += tenant.keys;
             sum.watchers += tenant.watchers;
             sum.connections += tenant.connections;
+            sum.warnings = sum.warnings.worst(tenant.warnings);
             for (alarm, active) in &tenant.alarms {
                 *sum.alarms.entry(alarm).or_default() += active;
             }
@@ -247,6 +257,8 @@ impl Shown {
             (Trouble::AlmostFull, self.is_almost_full(), 1.0),
             (Trouble::DoesNotCompact, history_bytes > 4 * self.live_bytes && history_bytes > 1_000_000_000, 1.0),
             (Trouble::Throttled, throttled > 0, throttled as f64),
+            (Trouble::WatchLags, self.warnings.watch_lag.as_secs() > 0, self.warnings.watch_lag.as_secs_f64()),
+            (Trouble::LargeList, self.warnings.list_ratio > 0.0, self.warnings.list_ratio),
         ];
         conditions.into_iter().filter_map(|(trouble, holds, severity)| holds.then_some((trouble, severity))).collect()
     }
@@ -313,6 +325,9 @@ pub(super) fn render(out: &mut String, cell: &Cell, rpc_metrics: &RpcMetrics, ot
     refused_for_space(out, &shown);
     alarms(out, &shown);
     latency(out, &shown);
+
+    let of_waits = shown.iter().map(|(tenant, of)| (tenant.as_str(), &of.counters.waits, of.warnings));
+    waits::render(out, &Vec::from_iter(of_waits));
 }
 
 /// Appends the metrics that are one number for each tenant.

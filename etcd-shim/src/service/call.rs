@@ -111,7 +111,7 @@ pub(crate) struct Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if let Some(context) = &self.context {
-            self.timing.log_if_slow(&context.identity, context.arrived);
+            self.timing.end(&context.identity, &self.metadata, context.arrived);
         }
     }
 }

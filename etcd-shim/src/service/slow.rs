@@ -1,4 +1,5 @@
-//! The log of slow requests: `--warning-unary-request-duration`.
+//! Slow requests: their phases for the tenant's sums, and their lines in the log
+//! (`--warning-unary-request-duration`).
 //!
 //! A method says which keys its request is about, and when it begins to wait for something else.
 //!
@@ -9,8 +10,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tenure_cell::fairness::waits::{Phase, SLOW_CALL, Waits};
+use tonic::metadata::MetadataMap;
 
 use crate::identity::ConnectionIdentity;
+use crate::known_client::KnownClient;
 use crate::proto::etcdserverpb::TxnRequest;
 use crate::proto::etcdserverpb::request_op::Request;
 
@@ -22,6 +26,18 @@ const KEY_BYTES_MAX: usize = 256;
 
 /// The methods whose work is to wait for other clients.
 const WAITING: [&str; 5] = ["lock", "campaign", "observe", "watch", "lease_keep_alive"];
+
+/// The unary methods of the KV service, which name their stages.
+const STAGED: [&str; 5] = ["range", "put", "delete_range", "txn", "compact"];
+
+/// A range is a large list from so many keys or bytes on.
+const LIST_KEYS_MIN: u64 = 1_000;
+const LIST_BYTES_MIN: usize = 1 << 20;
+
+/// Returns the phase of a read that has counted these keys, and has returned these bytes.
+pub(crate) fn phase_of_read(keys: u64, bytes: usize) -> Phase {
+    if keys >= LIST_KEYS_MIN || bytes >= LIST_BYTES_MIN { Phase::List } else { Phase::Read }
+}
 
 /// What a call spends its time on.
 #[derive(Clone, Copy)]
@@ -46,6 +62,8 @@ pub(crate) struct Timing {
     keys: Option<(Bytes, Bytes)>,
     request_bytes: Option<usize>,
     pub(crate) response_bytes: Option<usize>,
+    /// What [`Stage::Read`] counts as.
+    pub(crate) read_phase: Phase,
 }
 
 impl Timing {
@@ -58,6 +76,7 @@ impl Timing {
             keys: None,
             request_bytes: None,
             response_bytes: None,
+            read_phase: Phase::Read,
         }
     }
 
@@ -87,14 +106,35 @@ impl Timing {
         self.about(txn, key, range_end);
     }
 
-    pub(crate) fn log_if_slow(&mut self, identity: &ConnectionIdentity, arrived: Instant) {
+    /// Ends the call, whose headers arrived at `arrived`.
+    pub(crate) fn end(&mut self, identity: &ConnectionIdentity, metadata: &MetadataMap, arrived: Instant) {
         let Some(client) = &identity.client else { return };
         let took = arrived.elapsed();
-        if took <= client.slow_log.threshold || WAITING.contains(&self.method) {
+        if took < SLOW_CALL.min(client.slow_log.threshold) || WAITING.contains(&self.method) {
             return;
         }
 
         self.enter(Stage::Other);
+        if took >= SLOW_CALL
+            && STAGED.contains(&self.method)
+            && let Some(waits) = identity.waits()
+        {
+            self.add_to(waits, took);
+        }
+        if took > client.slow_log.threshold {
+            self.log(identity, client, metadata, took);
+        }
+    }
+
+    fn add_to(&self, waits: &Waits, took: Duration) {
+        let [_, confirm, read, commit] = self.spent;
+        waits.spend(Phase::Queue, took.saturating_sub(confirm + read + commit));
+        waits.spend(Phase::Confirm, confirm);
+        waits.spend(self.read_phase, read);
+        waits.spend(Phase::Commit, commit);
+    }
+
+    fn log(&self, identity: &ConnectionIdentity, client: &KnownClient, metadata: &MetadataMap, took: Duration) {
         let Some(left_out) = client.slow_log.line(self.since) else { return };
 
         let (key, range_end) = self.keys.clone().unwrap_or_default();
@@ -104,6 +144,7 @@ impl Timing {
             user = client.id.user(),
             from = client.id.host.map(|host| host.to_string()),
             call = self.method,
+            trace_id = trace_id(metadata),
             key = printed(&key),
             range_end = printed(&range_end),
             request_bytes = self.request_bytes,
@@ -124,9 +165,37 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn printed(key: &[u8]) -> Option<String> {
+/// Returns the id in the header `traceparent` of W3C Trace Context.
+fn trace_id(metadata: &MetadataMap) -> Option<&str> {
+    let id = metadata.get("traceparent")?.to_str().ok()?.split('-').nth(1)?;
+    let is_id = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_id { Some(id) } else { None }
+}
+
+/// Returns a key as logs and administrators get it.
+pub(crate) fn printed(key: &[u8]) -> Option<String> {
     if key.is_empty() {
         return None;
     }
     Some(key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_well_formed_trace_id_reaches_the_log() {
+        let id = "4bf92f3577b34da6a3ce929d0e0e4736";
+        for (header, wanted) in [
+            (format!("00-{id}-00f067aa0ba902b7-01"), Some(id)),
+            (format!("00-{id}0-00f067aa0ba902b7-01"), None),
+            (format!("00-{}-00f067aa0ba902b7-01", "\"".repeat(32)), None),
+            (id.to_string(), None),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("traceparent", header.parse().unwrap());
+            assert_eq!(trace_id(&metadata), wanted, "{header}");
+        }
+    }
 }

@@ -30,6 +30,7 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
@@ -63,6 +64,7 @@ use tenure_cell::Tenant;
 use tenure_cell::client::REPLAY_RETRY_AFTER;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::answer_bytes::{InFlight, Reservation, Short};
+use tenure_cell::fairness::waits::WatchLag;
 
 /// Default of `--watch-progress-notify-interval`, the period of progress messages.
 pub(crate) const PROGRESS_PERIOD_DEFAULT: Duration = Duration::from_secs(10 * 60);
@@ -118,6 +120,7 @@ impl WatchService {
             response_bytes_max: self.context.limits.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD_BYTES),
             wants_leader: wants_leader(call.metadata()),
             in_flight: self.context.in_flight.clone(),
+            host: call.identity().and_then(|identity| identity.client.as_ref()?.id.host),
         };
         let mut response = Response::new(WatchResponses::new(tenant, request, options));
         if call.takes_rest() {
@@ -158,6 +161,8 @@ struct Options {
     wants_leader: bool,
     /// Counts the responses that are on their way.
     in_flight: InFlight,
+    /// The client's.
+    host: Option<IpAddr>,
 }
 
 /// A future that a stream waits for, beside the client and the hub.
@@ -170,6 +175,7 @@ pub(crate) struct WatchResponses<R> {
     requests: Option<R>,
     watchers: Arc<WatchStream<RocksEngine>>,
     hub_signal: Arc<AtomicWaker>,
+    lag: Arc<WatchLag>,
     replay: Option<AbortOnDrop>,
     /// The bytes needed by the last watcher that had too few.
     wanted: Option<Wanted>,
@@ -204,8 +210,17 @@ enum Advance {
 impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> WatchResponses<R> {
     fn new(tenant: Tenant, requests: R, options: Options) -> Self {
         let hub_signal = Arc::new(AtomicWaker::new());
-        let signal = Arc::clone(&hub_signal);
-        let watchers = Arc::new(tenant.reader().watch_stream(Arc::new(move || signal.wake())));
+        let lag = Arc::new(WatchLag::new(options.host));
+        if let Some(waits) = tenant.waits() {
+            waits.add_watch(&lag);
+        }
+
+        let (signal, own_lag) = (Arc::clone(&hub_signal), Arc::clone(&lag));
+        let wake = move || {
+            own_lag.note_work();
+            signal.wake();
+        };
+        let watchers = Arc::new(tenant.reader().watch_stream(Arc::new(wake)));
         let leader_lost = options.wants_leader.then(|| {
             let tenant = tenant.clone();
             Box::pin(async move { tenant.leader_lost().await }) as Waiting<()>
@@ -216,6 +231,7 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> WatchResponses<R> {
             requests: Some(requests),
             watchers,
             hub_signal,
+            lag,
             replay: None,
             wanted: None,
             progress: progress_timer(options.progress_period),
@@ -389,9 +405,15 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Stream for WatchRes
                 if let Some(large) = this.large.as_ref().filter(|_| response.events.len() >= ENCODER_BYTES) {
                     large.take_out_of(&mut response);
                 }
+                this.lag.note_taken();
                 return Poll::Ready(Some(Ok(response)));
             }
             if advance == Advance::Waits {
+                if this.replay.is_some() || this.room.is_some() {
+                    this.lag.note_late();
+                } else {
+                    this.lag.note_done();
+                }
                 this.collected_bytes = 0;
                 return Poll::Pending;
             }
@@ -406,6 +428,10 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Stream for WatchRes
 /// are removed in steps.
 impl<R> Drop for WatchResponses<R> {
     fn drop(&mut self) {
+        if let Some(waits) = self.tenant.waits() {
+            waits.remove_watch(&self.lag);
+        }
+
         let Some(mut closing) = self.watchers.close() else { return };
         if closing.step()
             && let Ok(runtime) = Handle::try_current()

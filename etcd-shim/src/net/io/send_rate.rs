@@ -26,6 +26,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use tenure_cell::Tenant;
 use tenure_cell::fairness::usage::TenantUse;
+use tenure_cell::fairness::waits::Hold;
 
 /// Most bytes that a limited tenant sends in one write.
 const WRITE_BYTES_MAX: usize = 64 << 10;
@@ -91,6 +92,7 @@ impl<S: AsyncWrite + Unpin> SendRate<S> {
                 self.waits = None;
             }
             let Some(until) = receiver.sent(0) else { break };
+            receiver.used.waits().hold(Hold::Limit, until.saturating_duration_since(Instant::now()));
             self.waits = Some(Box::pin(sleep_until(until)));
         }
         let written = ready!(write(Pin::new(&mut self.stream), task, WRITE_BYTES_MAX))?;

@@ -26,7 +26,7 @@ use crate::proto::etcdserverpb::{
     RangeRequest, TxnRequest, TxnResponse,
 };
 use crate::service::call::{Call, ResponseContext};
-use crate::service::slow::Stage;
+use crate::service::slow::{Stage, phase_of_read};
 use crate::service::{Context, header, respond, write};
 use crate::wire::check::{self, TxnPath};
 use crate::wire::status::mismatched_reply;
@@ -34,6 +34,7 @@ use crate::wire::stored::RangeResponse;
 use crate::wire::{from_proto, to_proto};
 use tenure_cell::Tenant;
 use tenure_cell::fairness::answer_bytes::Reservation;
+use tenure_cell::fairness::waits::Phase;
 
 /// The KV service.
 #[derive(Clone)]
@@ -117,6 +118,9 @@ impl KvService {
         check::range(&request)?;
         if request.range_end.is_empty() {
             call.expect_short_response(request.key.len());
+        } else {
+            // Its size stays unknown if it fails, or if its client gives up.
+            call.timing.read_phase = Phase::List;
         }
 
         if !request.serializable {
@@ -131,6 +135,7 @@ impl KvService {
         tenant.confirm(permit).await?;
 
         call.timing.response_bytes = Some(read.kvs.len_bytes());
+        call.timing.read_phase = phase_of_read(read.summary.count, read.kvs.len_bytes());
         let header = header(&tenant, read.summary.revision);
         let mut message = to_proto::range(Some(header), read.kvs, read.summary.more, read.summary.count);
         let rest = if call.takes_rest() { message.take_large() } else { None };

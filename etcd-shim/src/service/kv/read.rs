@@ -2,8 +2,11 @@
 //!
 //! A single key is read on the calling thread, because that costs less than handing the read to
 //! another one. Everything else goes to the reading threads. A result that does not fit the budget
-//! is dropped, and read again when there is space for it. One that would endanger the member
-//! even alone is refused.
+//! is dropped, and read again when there is space for it.
+//!
+//! A range with a limit never fails for its size, unless a single key does not fit. It returns
+//! fewer keys and `more` instead, so that its client goes on after the last key. A range without a
+//! limit is refused if it would endanger the member even alone, and is reported before that.
 
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -11,12 +14,14 @@ use std::time::Instant;
 use tenure_storage::{Engine, KeyRange, RangeRequest, RangeSummary, ReadError, Sink, TenantReader};
 use tonic::Status;
 
+use crate::service::slow::printed;
 use crate::wire::stored::KvRope;
 use tenure_cell::Tenant;
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::allocator::response_grew;
 use tenure_cell::fairness::answer_bytes::{InFlight, RANGE_BYTES_CERTAIN, Reservation};
 use tenure_cell::fairness::thread_priority::GaveWay;
+use tenure_cell::fairness::waits::LargeList;
 
 /// Whether the read must also count the keys in the range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,14 +41,24 @@ pub(super) struct Read {
 /// hundredths of a millisecond.
 const LOOK_BYTES: usize = 16 << 10;
 
-enum Attempt {
+/// A range without a limit is reported from this part of the largest response on.
+const NEAR_BOUND_PERCENT: usize = 80;
+
+/// How one reading of a range has ended.
+struct Attempt {
+    outcome: Outcome,
+    /// The size that the response has reached.
+    bytes: usize,
+    keys: u64,
+    /// The largest response. It is known only if this one has passed [`RANGE_BYTES_CERTAIN`].
+    bytes_max: Option<usize>,
+}
+
+enum Outcome {
     Done(Read),
-    TooLarge {
-        bytes: usize,
-        bytes_max: usize,
-    },
-    /// The response had reached this size when the budget had no more space.
-    NoRoom(Reservation, usize),
+    TooLarge,
+    /// The budget had no more space.
+    NoRoom(Reservation),
 }
 
 /// Reads a range from this member's current state.
@@ -54,7 +69,7 @@ enum Attempt {
 pub(super) async fn read_range(
     in_flight: &InFlight,
     tenant: &Tenant,
-    request: RangeRequest,
+    mut request: RangeRequest,
     counting: Counting,
 ) -> Result<Read, Status> {
     let reservation = tenant.reservation(in_flight);
@@ -65,19 +80,54 @@ pub(super) async fn read_range(
         }
     };
     loop {
-        match attempt {
-            Attempt::Done(read) => return Ok(read),
-            Attempt::TooLarge { bytes, bytes_max } => {
-                return Err(Status::resource_exhausted(format!(
-                    "grpc: trying to send message larger than max ({bytes} vs. {bytes_max}): read the range in pages, \
-                     with a limit, or give the members more memory"
-                )));
-            }
-            Attempt::NoRoom(mut reservation, bytes) => {
-                reservation.wait_for_room(bytes).await?;
-                attempt = try_read_elsewhere(tenant, request.clone(), counting, reservation).await?;
-            }
+        let Attempt { outcome, bytes, keys, bytes_max } = attempt;
+        if let Some(bytes_max) = bytes_max.filter(|_| request.limit == 0) {
+            warn_if_near(tenant, &request, bytes, bytes_max);
         }
+
+        let reservation = match outcome {
+            Outcome::Done(read) => return Ok(read),
+            Outcome::TooLarge => {
+                request.limit = lower_limit(&request, keys).ok_or_else(|| too_large(bytes, bytes_max))?;
+                tenant.reservation(in_flight)
+            }
+            Outcome::NoRoom(mut reservation) => {
+                if let Err(error) = reservation.wait_for_room(bytes).await {
+                    request.limit = lower_limit(&request, keys).ok_or(error)?;
+                }
+                reservation
+            }
+        };
+        attempt = try_read_elsewhere(tenant, request.clone(), counting, reservation).await?;
+    }
+}
+
+/// Returns the limit for the next attempt, after so many keys did not fit. Half of them leave room
+/// for other responses. `None`: the client wants all keys, or there cannot be fewer.
+fn lower_limit(request: &RangeRequest, keys: u64) -> Option<u64> {
+    Some(request.limit.min(keys) / 2).filter(|limit| *limit > 0)
+}
+
+fn too_large(bytes: usize, bytes_max: Option<usize>) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: trying to send message larger than max ({bytes} vs. {}): read the range in pages, with a limit, or \
+         give the members more memory",
+        bytes_max.unwrap_or(RANGE_BYTES_CERTAIN)
+    ))
+}
+
+fn warn_if_near(tenant: &Tenant, request: &RangeRequest, bytes: usize, bytes_max: usize) {
+    let Some(waits) = tenant.waits().filter(|_| bytes >= bytes_max / 100 * NEAR_BOUND_PERCENT) else { return };
+
+    let key = printed(request.range.start()).unwrap_or_default();
+    if waits.note_large_list(LargeList { key: key.clone(), bytes, bytes_max }) {
+        tracing::warn!(
+            tenant = tenant.name(),
+            key,
+            bytes,
+            bytes_max,
+            "a range without a limit is near the largest response, or above it: see tenurectl check"
+        );
     }
 }
 
@@ -100,6 +150,7 @@ fn try_read<E: Engine>(
         kvs: KvRope::default(),
         reservation,
         collected_bytes: 0,
+        collected_keys: 0,
         fits: true,
         bytes_max: None,
         gave_way: GaveWay::NEVER,
@@ -110,15 +161,18 @@ fn try_read<E: Engine>(
         Counting::Unwanted => reader.range_uncounted(request, &mut sink)?,
     };
     let bytes = sink.bytes();
-    let Reserving { kvs, mut reservation, fits, bytes_max, .. } = sink;
-    if let Some(bytes_max) = bytes_max.filter(|bytes_max| bytes > *bytes_max) {
-        return Ok(Attempt::TooLarge { bytes, bytes_max });
-    }
-    if !fits {
-        return Ok(Attempt::NoRoom(reservation, bytes));
-    }
-    reservation.settle(kvs.len_bytes());
-    Ok(Attempt::Done(Read { summary, kvs, reservation }))
+    let Reserving { kvs, mut reservation, collected_keys, fits, bytes_max, .. } = sink;
+    let keys = collected_keys.max(kvs.keys() as u64);
+
+    let outcome = if bytes_max.is_some_and(|bytes_max| bytes > bytes_max) {
+        Outcome::TooLarge
+    } else if fits {
+        reservation.settle(kvs.len_bytes());
+        Outcome::Done(Read { summary, kvs, reservation })
+    } else {
+        Outcome::NoRoom(reservation)
+    };
+    Ok(Attempt { outcome, bytes, keys, bytes_max })
 }
 
 /// A response that grows only as far as its reservation can.
@@ -127,6 +181,8 @@ struct Reserving {
     reservation: Reservation,
     /// Bytes that the read has collected for sorting. They are in memory too.
     collected_bytes: usize,
+    /// How often they have grown, which each new key makes them do.
+    collected_keys: u64,
     fits: bool,
     /// Looked up when the response passes [`RANGE_BYTES_CERTAIN`].
     bytes_max: Option<usize>,
@@ -163,6 +219,7 @@ impl Sink for Reserving {
 
     fn collected(&mut self, bytes: usize) -> ControlFlow<()> {
         self.collected_bytes = bytes;
+        self.collected_keys += 1;
         self.grew()
     }
 }

@@ -11,6 +11,7 @@
 
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
+use std::time::{Duration, Instant};
 
 use tenure_storage::{KeyRange, RangeRequest, SortTarget};
 use tokio::sync::mpsc;
@@ -19,11 +20,13 @@ use tonic::Status;
 
 use super::read::{Counting, Read, read_range};
 use crate::proto::etcdserverpb as pb;
+use crate::service::slow::phase_of_read;
 use crate::service::{Context, header};
 use crate::wire::stored::RangeResponse;
 use crate::wire::{from_proto, to_proto};
 use tenure_cell::Tenant;
 use tenure_cell::fairness::answer_bytes::Reservation;
+use tenure_cell::fairness::waits::SLOW_CALL;
 
 /// Keys in the first piece. etcd's number.
 const FIRST_CHUNK_KEYS: u64 = 10;
@@ -97,6 +100,21 @@ struct Chunks {
     /// Results of the first read for the last message: the header's revision and, if the client's
     /// limit may cut the range, its exact count.
     from_first: Option<(i64, Option<u64>)>,
+    bytes_sent: usize,
+    /// The time that the reads have taken. The waits for the client are left out.
+    read_time: Duration,
+}
+
+/// The reads of a stream count as one call.
+impl Drop for Chunks {
+    fn drop(&mut self) {
+        if self.read_time >= SLOW_CALL
+            && let Some(waits) = self.tenant.waits()
+        {
+            waits.count_slow_call(self.read_time);
+            waits.spend(phase_of_read(self.keys_sent, self.bytes_sent), self.read_time);
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,6 +136,8 @@ impl Chunks {
             keys_left,
             keys_sent: 0,
             from_first: None,
+            bytes_sent: 0,
+            read_time: Duration::ZERO,
         }
     }
 
@@ -138,8 +158,11 @@ impl Chunks {
             (Some(keys), None) | (None, Some(keys)) => keys,
             (None, None) => 0,
         };
-        let Read { summary, kvs, reservation } =
-            read_range(&self.context.in_flight, &self.tenant, self.request.clone(), counting).await?;
+        let began = Instant::now();
+        let read = read_range(&self.context.in_flight, &self.tenant, self.request.clone(), counting).await;
+        self.read_time += began.elapsed();
+        let Read { summary, kvs, reservation } = read?;
+        self.bytes_sent += kvs.len_bytes();
         let exact = (counting == Counting::Exact).then_some(summary.count);
         let (revision, count) = *self.from_first.get_or_insert((summary.revision, exact));
         self.request.revision = Some(summary.read_revision);

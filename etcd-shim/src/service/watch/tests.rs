@@ -20,7 +20,13 @@ struct Client {
 
 fn options() -> Options {
     let in_flight = InFlight::new(Budget::default(), OpenRequests::default());
-    Options { progress_period: PROGRESS_PERIOD_DEFAULT, response_bytes_max: 2 << 20, wants_leader: false, in_flight }
+    Options {
+        progress_period: PROGRESS_PERIOD_DEFAULT,
+        response_bytes_max: 2 << 20,
+        wants_leader: false,
+        in_flight,
+        host: None,
+    }
 }
 
 impl Client {

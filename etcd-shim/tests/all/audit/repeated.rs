@@ -26,12 +26,13 @@ enum Again {
 }
 
 /// Methods that return a stream, or need clients, a backup or a bug. tests/ has them.
-const ELSEWHERE: [&str; 23] = [
+const ELSEWHERE: [&str; 24] = [
     "GetBackup",
     "GetMember",
     "GetMemberReport",
     "GetSignedFrom",
     "GetHighestLimits",
+    "GetWaits",
     "ListActivity",
     "ListAllTenants",
     "ListBackup",

@@ -35,6 +35,22 @@ async fn a_range_too_large_is_refused_again_and_again_and_its_pages_are_served()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_page_too_large_has_fewer_keys_and_more() {
+    let scene = open().await;
+    let acme = Connection::open(scene.acme()).await;
+    fill(&acme, 400).await;
+
+    let plain = pb::RangeRequest { limit: 10_000, ..everything() };
+    let sorted = pb::RangeRequest { sort_target: pb::range_request::SortTarget::Value.into(), ..plain.clone() };
+    for request in [plain, sorted] {
+        let page: RangeResponse = acme.unary(RANGE, &request).await.unwrap();
+        assert!((1..300).contains(&page.kvs.iter().count()), "{request:?}");
+        assert_eq!((page.more, page.count), (true, 400), "{request:?}");
+    }
+    scene.close(MEMORY_BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_responses_of_all_tenants_stay_within_their_share_of_the_memory() {
     let scene = open().await;
     let acme = Connection::open_with_window(scene.acme(), DEFAULT_WINDOW_BYTES).await;
