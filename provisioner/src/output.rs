@@ -287,8 +287,7 @@ pub fn member_row(member: &Member) -> Vec<String> {
         behind.map_or_else(String::new, |entries| entries.to_string()),
         match health {
             None => "unknown".to_string(),
-            Some(Health { is_up: true, reason, .. }) if reason.is_empty() => "up".to_string(),
-            Some(Health { is_up: true, reason, .. }) => format!("up: {reason}"),
+            Some(Health { is_up: true, .. }) => "up".to_string(),
             Some(Health { reason, .. }) => format!("down: {reason}"),
         },
     ]

@@ -773,7 +773,7 @@ spec:
                 description: |-
                   Ready: the cell serves. Progressing: a managed cell differs from its spec. Others are
                   Founded, BackupCurrent, MembersAgree, SurvivesZoneLoss, Full, Damaged, VolumesKept, Drained,
-                  ReplacingCa, Reconciling and Stalled.
+                  Degraded, ReplacingCa, Reconciling and Stalled.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

@@ -106,7 +106,7 @@ pub(crate) struct CellObjectStatus {
     pub(crate) observed_generation: Option<i64>,
     /// Ready: the cell serves. Progressing: a managed cell differs from its spec. Others are
     /// Founded, BackupCurrent, MembersAgree, SurvivesZoneLoss, Full, Damaged, VolumesKept, Drained,
-    /// ReplacingCa, Reconciling and Stalled.
+    /// Degraded, ReplacingCa, Reconciling and Stalled.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub(crate) conditions: Vec<Condition>,
     /// Name of the leading member.

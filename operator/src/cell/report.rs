@@ -9,6 +9,7 @@ use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::admin_client::AdminClient;
 use tenure_provisioner::cells::Cell;
 use tenure_provisioner::connect::tls_channel;
+use tenure_provisioner::fleet::member_problems::{Meaning, MemberProblems};
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::fleet::placement::{CellPlacement, PlacementChange, change, has_left};
 use tenure_provisioner::fleet::problem::problem_of;
@@ -31,6 +32,7 @@ use crate::problem::Problem;
 use crate::reason::Reason;
 
 const MEMBERS_AGREE: &str = "MembersAgree";
+const DEGRADED: &str = "Degraded";
 const DRAINED: &str = "Drained";
 
 /// Longest wait for the leader to list the backup's store.
@@ -70,7 +72,36 @@ pub(super) async fn ask(
     let known = status.capacity.as_ref().map(|capacity| capacity.disk_free_bytes);
     let disk_free_bytes = known.filter(|known| known.abs_diff(free) < cell.disk_free_bytes / 20).unwrap_or(free);
     status.capacity = Some(CellCapacity { tenants, tenants_max, stored_bytes, disk_free_bytes });
+
+    report_members(operator, object, status, &MemberProblems::ask(&mut link.client).await?).await;
     Ok((link, cell))
+}
+
+/// Sets the condition for what the members say is wrong with them. It is absent while all is well.
+async fn report_members(
+    operator: &Operator,
+    object: &CellObject,
+    status: &mut CellObjectStatus,
+    problems: &MemberProblems,
+) {
+    let reason_of = |(_, problem)| match Meaning::of(problem) {
+        Meaning::RefusesWrites => Some((0, "DiskFull")),
+        Meaning::Stalled | Meaning::Unknown => Some((1, "MemberStalled")),
+        Meaning::NearlyFull => Some((2, "DiskNearlyFull")),
+        Meaning::Passing => None,
+    };
+    let Some((_, reason)) = problems.all().filter_map(reason_of).min() else {
+        status.conditions.retain(|condition| condition.type_ != DEGRADED);
+        return;
+    };
+
+    let lasting = problems.all().filter(|found| reason_of(*found).is_some());
+    let message =
+        Vec::from_iter(lasting.map(|(member, problem)| format!("{} {}", member.name, problem.text))).join("; ");
+    if !status.conditions.iter().any(|condition| condition.type_ == DEGRADED && condition.reason == reason) {
+        operator.event(object, EventType::Warning, reason, &message).await;
+    }
+    set_condition(object, &mut status.conditions, (DEGRADED, true), reason, &message);
 }
 
 fn listed_member(member: &api::get_cell_response::Member) -> ListedMember {
@@ -299,7 +330,7 @@ async fn report_agreement(operator: &Operator, object: &CellObject, status: &mut
 
 /// Withdraws the all-clears of a cell that cannot be asked.
 pub(super) fn doubt(object: &CellObject, status: &mut CellObjectStatus) {
-    for type_ in [BACKUP_CURRENT, MEMBERS_AGREE, DRAINED] {
+    for type_ in [BACKUP_CURRENT, MEMBERS_AGREE, DEGRADED, DRAINED] {
         if status.conditions.iter().any(|condition| condition.type_ == type_ && condition.status == "True") {
             set_condition(object, &mut status.conditions, (type_, None), "NotReady", "the cell cannot be asked");
         }

@@ -235,7 +235,13 @@ pub(super) async fn report(
         member.zone = zones.of(id).map(str::to_string);
     }
 
-    let Some(spread) = ZoneSpread::of(&link.status, &zones) else {
+    let mut cell = link.status.clone();
+    for member in &mut cell.members {
+        let listed = status.members.iter().find(|listed| listed.id == format!("{:x}", member.id));
+        member.health = listed.map(|listed| api::get_cell_response::Health { is_up: listed.up, ..Default::default() });
+    }
+
+    let Some(spread) = ZoneSpread::of(&cell, &zones) else {
         status.conditions.retain(|condition| condition.type_ != SURVIVES_ZONE_LOSS);
         return Ok(());
     };
@@ -244,15 +250,18 @@ pub(super) async fn report(
         ZoneVerdict::Survives => (Some(true), "Spread"),
         ZoneVerdict::Unknown => (None, "ZoneUnknown"),
         ZoneVerdict::DependsOn(_) => (Some(false), "DependsOnZone"),
+        ZoneVerdict::WeakenedTo(_) => (Some(false), "MemberDown"),
     };
+    // Every restart of a member weakens the cell for a moment, which is worth no event.
+    let is_badly_spread = matches!(spread.verdict(), ZoneVerdict::DependsOn(_));
 
     let may_be_moved = object.spec.managed.as_ref().is_some_and(|spec| spec.voters() > 1 && spec.zone_spread.is_none());
-    if survives == Some(false) && may_be_moved {
+    if is_badly_spread && may_be_moved {
         message += "; with three zones, spec.managed.zoneSpread: Required moves a member";
     }
     // A cell passes through such states while its members change.
     let is_complete = object.spec.managed.as_ref().is_none_or(|spec| status.members.len() == spec.voters());
-    if survives == Some(false) && is_complete && !is_false(&status.conditions, SURVIVES_ZONE_LOSS) {
+    if is_badly_spread && is_complete && !is_false(&status.conditions, SURVIVES_ZONE_LOSS) {
         operator.event(object, EventType::Warning, reason, &message).await;
     }
     set_condition(object, &mut status.conditions, (SURVIVES_ZONE_LOSS, survives), reason, &message);

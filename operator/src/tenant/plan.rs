@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 
 use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::life::KnownState;
-use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded, with_backup_if_any};
+use tenure_provisioner::fleet::member_problems::DiskRoom;
+use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded, with_backup_if_any, with_room_if_any};
 use tenure_provisioner::output::moment;
 
 use crate::api::cell::INCOMPLETE_ANNOTATION;
@@ -85,6 +86,7 @@ pub(super) struct CellFacts {
     pub(super) fullness: Option<Problem>,
     pub(super) has_capacity: bool,
     pub(super) lacks_backup: bool,
+    pub(super) disk_room: DiskRoom,
     /// Tenants and bytes, with those on their way.
     pub(super) load: CellLoad,
 }
@@ -268,8 +270,8 @@ fn unknown_home(name: &str) -> Problem {
     Problem::new(Reason::Moved, format!("{name} has moved, and no Cell serves it: {remedy}"))
 }
 
-/// Returns the selected cell with the fewest tenants that takes this one. Cells with a backup
-/// come first.
+/// Returns the selected cell with the fewest tenants that takes this one. Cells with room on
+/// their disks come first, and among those the cells with a backup.
 fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Problem> {
     let is_other = |cell: &&CellFacts| cell.is_selected && leaving.is_none_or(|home| home.name != cell.name);
     let mut open = Vec::new();
@@ -291,6 +293,7 @@ fn choose(facts: &TenantFacts, leaving: Option<&CellFacts>) -> Result<String, Pr
         }
     }
 
+    let open = with_room_if_any(open, |cell| cell.disk_room);
     let open = with_backup_if_any(open, |cell| cell.lacks_backup);
     let best = least_loaded(open, Order::FewestTenants, |cell| cell.load).or(begun);
     match (best, &facts.wanted, &closed[..]) {

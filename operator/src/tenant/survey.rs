@@ -9,7 +9,8 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::{Selector, SelectorExt as _};
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::placement::{CellLoad, PlacementChange, change, has_left};
+use tenure_provisioner::fleet::member_problems::DiskRoom;
+use tenure_provisioner::fleet::placement::{CellLoad, PlacementChange, change, disk_room, has_left, why_without_room};
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output;
 
@@ -315,7 +316,10 @@ async fn weigh(
     facts.has_capacity = [of_spec, of_cell].iter().any(|of| of.tenants.or(of.stored_bytes).is_some())
         || cell.spec.max_per_namespace.is_some();
 
-    match of_spec.why_closed(link).or(of_cell.why_closed(link)) {
+    facts.disk_room = disk_room(link).await?;
+    let without_room = (facts.disk_room == DiskRoom::None).then(|| why_without_room(&link.name));
+
+    match of_spec.why_closed(link).or(of_cell.why_closed(link)).or(without_room) {
         Some(why) => Err(Problem::new(Reason::NoCell, why)),
         None => Ok(()),
     }

@@ -17,8 +17,10 @@ use tonic::{Code, Status};
 use super::error::CellsError;
 use super::features::{cell_status, empty_if_unknown};
 use super::identity::{CellIdentity, confirm};
+use super::member_problems::MemberProblems;
 use super::problem::problem_of;
 use super::retry::{RetryPolicy, call};
+use crate::advice;
 use crate::connect::{ConnectError, TlsFiles, client_config, connect_with, first_hop};
 use crate::kubectl::session;
 
@@ -166,14 +168,19 @@ impl Cell {
         Ok(self.reach_for_status().await?.status)
     }
 
-    /// Internal. Does the same, and also returns the kind of the cell's problem. That kind is
-    /// unspecified if the member does not answer again.
+    /// Internal. Does the same, and also returns the kind of the cell's problem, and the problems
+    /// of its members. The kind is unspecified if the member does not answer again.
     #[doc(hidden)]
-    pub async fn status_with_problem(&self) -> Result<(api::GetCellResponse, api::CellProblem), CellsError> {
+    pub async fn status_with_problems(
+        &self,
+    ) -> Result<(api::GetCellResponse, api::CellProblem, MemberProblems), CellsError> {
         let Reached { mut client, status, .. } = self.reach_for_status().await?;
         let answer = timeout(STATUS_TIMEOUT, problem_of(&mut client, &status)).await;
         let problem = answer.ok().and_then(Result::ok).unwrap_or_default();
-        Ok((status, problem))
+
+        let of_members = timeout(STATUS_TIMEOUT, MemberProblems::ask(&mut client)).await;
+        let of_members = of_members.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        Ok((status, problem, of_members.map_err(|status| self.call_error(status))?))
     }
 
     async fn reach_for_status(&self) -> Result<Reached, CellsError> {
@@ -229,7 +236,7 @@ impl Cell {
             let asked = async {
                 let config = || tls.cloned().map_or_else(|| client_config(endpoint, &self.tls), Ok);
                 let client = connect_with(endpoint, config).await.map_err(MemberFailure::Connect)?;
-                ask(client).await.map_err(|status| MemberFailure::Call(endpoint.clone(), status))
+                ask(client).await.map_err(|status| MemberFailure::Call(endpoint.clone(), advice::of_first_call(status)))
             };
             (at, timeout(within, asked).await.unwrap_or_else(|_| Err(MemberFailure::Late(endpoint.clone()))))
         };

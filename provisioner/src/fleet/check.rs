@@ -2,8 +2,8 @@
 //! read-only administrator may run it.
 //!
 //! What must hold: whatever cannot be asked is a problem, so that a report without one is true.
-//! Every command runs as it is printed, and destroys nothing. It mends its problem, unless the text
-//! says that it does not.
+//! What passes by itself within seconds is none (`patience.rs`). Every command runs as it is
+//! printed. It mends its problem and destroys nothing, unless the text says otherwise.
 
 mod across;
 mod addresses;
@@ -13,8 +13,11 @@ mod clients;
 mod clocks;
 mod finding;
 mod hold;
+mod members;
 mod operated;
+mod patience;
 mod report;
+mod waits;
 
 use futures::future::join_all;
 use tenure_archive::summary::SummaryScope;
@@ -22,6 +25,8 @@ use tenure_archive::summary::SummaryScope;
 #[doc(hidden)]
 pub use self::backups::lone_leader;
 pub use self::finding::Finding;
+#[doc(hidden)]
+pub use self::finding::{Diagnosis, Effect};
 pub(crate) use self::report::NEAR_LIMIT_PERCENT;
 pub use self::report::{CellReport, is_revoked};
 use super::cell::Cell;
@@ -50,13 +55,14 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
 
     for report in &mut reports {
         let of_clients = [clients::findings(report, &evidence), addresses::findings(report).await].concat();
-        report.findings.extend(of_clients);
+        report.diagnoses.extend(of_clients);
         if let Some((_, error)) = unread.iter().find(|(cell, _)| *cell == report.name) {
             report.add("backup", format!("the store's folders cannot be read: {error}"), "backup status");
         }
 
-        let CellReport { name, findings, .. } = report;
-        findings.extend(found.extract_if(.., |(cell, _)| cell == name).map(|(_, finding)| finding));
+        let CellReport { name, diagnoses, findings, .. } = report;
+        diagnoses.extend(found.extract_if(.., |(cell, _)| cell == name).map(|(_, diagnosis)| diagnosis));
+        *findings = diagnoses.iter().map(|diagnosis| diagnosis.finding.clone()).collect();
     }
     reports
 }

@@ -38,6 +38,8 @@ pub struct Members {
     answering: Vec<String>,
     /// Why others have not answered.
     pub unanswered: Vec<CellsError>,
+    /// The member of each of those errors. Empty if older members leave that open.
+    silent_ids: Vec<u64>,
 }
 
 impl Members {
@@ -75,8 +77,13 @@ impl Members {
 
     /// Connects to each endpoint, and through one of them to the other members.
     async fn at(cell: &Cell, tls: Option<&ClientConfig>, retry: RetryPolicy) -> Result<Self, CellsError> {
-        let mut members =
-            Members { reached: Vec::new(), described: Vec::new(), answering: Vec::new(), unanswered: Vec::new() };
+        let mut members = Members {
+            reached: Vec::new(),
+            described: Vec::new(),
+            answering: Vec::new(),
+            unanswered: Vec::new(),
+            silent_ids: Vec::new(),
+        };
         let each = cell.endpoints.iter().map(|endpoint| reach_one(cell, endpoint.clone(), tls, retry.answer_timeout));
         for answer in join_all(each).await {
             match answer {
@@ -121,6 +128,7 @@ impl Members {
         let answers = join_all(each).await;
 
         let mut silent = Vec::new();
+        let mut silent_ids = Vec::new();
         let mut has_older = false;
         for (member, answer) in status.members.iter().zip(answers) {
             match answer {
@@ -130,13 +138,21 @@ impl Members {
                     let why = error.status().map_or("it hangs, or is cut off", Status::message);
                     let text = format!("no answer from member {:?}: {why}", member.name);
                     silent.push(cell.call_error(RefusalReason::SilentMember.attach(&Status::unavailable(text))));
+                    silent_ids.push(member.id);
                 }
             }
         }
 
         if !has_older || self.unanswered.is_empty() {
             self.unanswered = silent;
+            self.silent_ids = silent_ids;
         }
+    }
+
+    /// Returns why members have not answered, except for those with these ids.
+    pub(super) fn unanswered_except(&self, ids: &[u64]) -> Vec<&CellsError> {
+        let is_other = |(at, _): &(usize, _)| self.silent_ids.get(*at).is_none_or(|id| !ids.contains(id));
+        self.unanswered.iter().enumerate().filter(is_other).map(|(_, error)| error).collect()
     }
 
     /// Internal. Returns the members whose connections are nearly used up.

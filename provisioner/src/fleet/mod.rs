@@ -26,6 +26,8 @@ pub mod life;
 mod listing;
 #[doc(hidden)]
 pub mod lockout;
+#[doc(hidden)]
+pub mod member_problems;
 pub mod members;
 #[doc(hidden)]
 pub mod occupant;
@@ -37,6 +39,8 @@ mod residence;
 mod retry;
 #[doc(hidden)]
 pub mod sealed;
+#[doc(hidden)]
+pub mod slowness;
 pub mod space;
 #[doc(hidden)]
 pub mod zones;

@@ -5,6 +5,7 @@ use tenure_admin_api::v1 as api;
 use super::cell::Reached;
 use super::client::CellClient;
 use super::error::{CellsError, FailureKind};
+use super::member_problems::{DiskRoom, MemberProblems};
 use super::residence::Residence;
 use super::retry::retry;
 use crate::output::shell_word;
@@ -133,7 +134,8 @@ impl PlaceError {
     }
 }
 
-/// Returns the least loaded cell that is neither full nor cordoned. Cells with a backup come first.
+/// Returns the least loaded cell that is neither full nor cordoned. Cells with room on their disks
+/// come first, and among those the cells with a backup.
 ///
 /// # Errors
 /// [`PlaceError`].
@@ -141,12 +143,17 @@ pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceE
     let mut open = Vec::new();
     let mut closed = Vec::new();
     for mut cell in cells {
-        match CellPlacement::of(cell.tenant("default").await?).why_closed(&cell) {
-            Some(why) => closed.push(why),
-            None => open.push(cell),
+        if let Some(why) = CellPlacement::of(cell.tenant("default").await?).why_closed(&cell) {
+            closed.push(why);
+            continue;
+        }
+        match disk_room(&mut cell).await? {
+            DiskRoom::None => closed.push(why_without_room(&cell.cell.name)),
+            room @ (DiskRoom::Enough | DiskRoom::Little) => open.push((room, cell)),
         }
     }
 
+    let open = Vec::from_iter(with_room_if_any(open, |(room, _)| *room).into_iter().map(|(_, cell)| cell));
     let mut candidates = Vec::new();
     let has_choice = open.len() > 1;
     for mut cell in open {
@@ -155,6 +162,29 @@ pub async fn choose(cells: Vec<Reached>, order: Order) -> Result<Reached, PlaceE
     let preferred = with_backup_if_any(candidates, |(lacks_backup, _)| *lacks_backup);
     let chosen = least_loaded(preferred, order, |(_, cell)| CellLoad::of(&cell.status));
     chosen.map(|(_, cell)| cell).ok_or(PlaceError::Closed(closed))
+}
+
+/// Internal. Asks a cell how much room its disks have.
+///
+/// # Errors
+/// [`CellsError::Call`].
+#[doc(hidden)]
+pub async fn disk_room(cell: &mut Reached) -> Result<DiskRoom, CellsError> {
+    let problems = MemberProblems::ask(&mut cell.client).await;
+    Ok(problems.map_err(|status| cell.cell.call_error(status))?.disk_room())
+}
+
+/// Internal. Returns why a cell with [`DiskRoom::None`] gets no new tenant.
+#[doc(hidden)]
+pub fn why_without_room(cell: &str) -> String {
+    format!("Cell {cell} refuses writes, because its disks are full: see docs/operations/disk-full.md")
+}
+
+/// Internal. Returns the cells whose disks have enough room, or else all.
+#[doc(hidden)]
+pub fn with_room_if_any<T>(cells: Vec<T>, room_of: impl Fn(&T) -> DiskRoom) -> Vec<T> {
+    let (with, without): (Vec<T>, Vec<T>) = cells.into_iter().partition(|cell| room_of(cell) == DiskRoom::Enough);
+    if with.is_empty() { without } else { with }
 }
 
 /// A member that cannot tell is given the benefit of the doubt.

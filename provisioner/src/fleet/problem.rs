@@ -27,7 +27,7 @@ pub async fn problem_of(
 }
 
 /// A member denies a read-only administrator each call that it does not know.
-fn is_of_older_member(refusal: &Status) -> bool {
+pub(super) fn is_of_older_member(refusal: &Status) -> bool {
     AdminRefusal::of(refusal) == AdminRefusal::UnknownCall || refusal.code() == Code::PermissionDenied
 }
 

@@ -15,7 +15,7 @@ use super::html::{
 };
 use super::timeline::{Span, gaps};
 use crate::cells::CellsError;
-use crate::fleet::check::{CellReport, Finding};
+use crate::fleet::check::{CellReport, Diagnosis};
 use crate::fleet::placement::hosted;
 use crate::output::{bytes, member_row, state};
 
@@ -163,21 +163,24 @@ impl<'a> FleetPage<'a> {
     }
 
     fn findings(&self) -> String {
-        let mut all: Vec<(&str, &Finding)> = Vec::new();
+        let mut all: Vec<(&str, &Diagnosis)> = Vec::new();
         for cell in self.cells {
-            all.extend(cell.findings.iter().map(|finding| (cell.name.as_str(), finding)));
+            all.extend(cell.diagnoses.iter().map(|found| (cell.name.as_str(), found)));
         }
 
         // A kind that hundreds of tenants have must not fold a rare one away.
         let mut frequency = BTreeMap::<&str, usize>::new();
-        for (_, finding) in &all {
+        for (_, Diagnosis { finding, .. }) in &all {
             *frequency.entry(finding.kind).or_default() += 1;
         }
-        all.sort_by_key(|(_, finding)| (!finding.is_problem, frequency.get(finding.kind), finding.kind));
+        all.sort_by_key(|(_, Diagnosis { finding, .. })| {
+            (!finding.is_problem, frequency.get(finding.kind), finding.kind)
+        });
 
-        let row = |(cell, finding): (&str, &Finding)| {
+        let row = |(cell, found): (&str, &Diagnosis)| {
+            let finding = &found.finding;
             let level = if finding.is_problem { signed("bad", "problem") } else { signed("plain", "note") };
-            [format!("{level} in {}", escape(cell)), escape(&finding.text()), command(&finding.remedy)]
+            [format!("{level} in {}", escape(cell)), escape(&found.text()), command(&finding.remedy)]
         };
         table([("Level", 19, "wide"), ("Finding", 36, "wide"), ("Remedy", 45, "wide")], all.into_iter().map(row))
     }

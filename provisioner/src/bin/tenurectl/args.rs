@@ -99,7 +99,7 @@ pub(crate) enum Commands {
     ///
     /// The page covers all known cells, or one tenant. It contains no values, and needs no network.
     Report(ReportArgs),
-    /// Shows each tenant's requests, traffic, CPU, watchers and size, live.
+    /// Shows each tenant's requests, traffic, CPU, watchers and size, or why one is slow.
     Top(TopArgs),
     /// Prints a shell's completion script.
     Completion {

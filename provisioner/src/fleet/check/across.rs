@@ -3,7 +3,7 @@
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::StayEnd;
 
-use super::finding::Finding;
+use super::finding::{Diagnosis, Effect};
 use super::operated::tenant_object;
 use super::report::CellReport;
 use crate::fleet::Residence;
@@ -21,7 +21,7 @@ struct Holding<'a> {
 }
 
 /// Returns the findings on the tenants of one name, each with the name of its cell.
-pub(super) fn findings(namesakes: &[TenantLife<'_>], cells: &[CellReport], is_whole: bool) -> Vec<(String, Finding)> {
+pub(super) fn findings(namesakes: &[TenantLife<'_>], cells: &[CellReport], is_whole: bool) -> Vec<(String, Diagnosis)> {
     let mut holdings = Vec::new();
     for life in namesakes.iter().filter(|life| life.name != "default") {
         for (state, tenant) in &life.held {
@@ -92,7 +92,7 @@ impl Holding<'_> {
     }
 }
 
-fn duplicate(own: Holding<'_>, other: Holding<'_>) -> Option<Finding> {
+fn duplicate(own: Holding<'_>, other: Holding<'_>) -> Option<Diagnosis> {
     // A restored tenant keeps that time, also where it has no UID.
     let is_one = own.tenant.created_at_ms == other.tenant.created_at_ms;
     let delete = own.command("delete");
@@ -120,11 +120,11 @@ fn duplicate(own: Holding<'_>, other: Holding<'_>) -> Option<Finding> {
     };
 
     let what = format!("cell {:?} serves a tenant {:?} too, and {which}", other.cell.name, own.tenant.name);
-    Some(Finding::problem("duplicate", what, remedy))
+    Some(Diagnosis::problem("duplicate", what, remedy))
 }
 
 /// A deletion also deletes the forwarding records, and an undelete does not bring those back.
-fn unproxied(home: Holding<'_>) -> Option<Finding> {
+fn unproxied(home: Holding<'_>) -> Option<Diagnosis> {
     let served = home.life.served().find(|state| state.cell.as_ref() == Some(&home.cell.name))?;
     let is_unused = connections(home.tenant) == 0 && !home.is_suspended();
     if !is_unused {
@@ -137,19 +137,20 @@ fn unproxied(home: Holding<'_>) -> Option<Finding> {
         "{name:?} is undeleted and has no client, and its former cell {former:?} proxies it no more: move it back, give \
          its clients this cell's addresses, or suspend it"
     );
-    Some(Finding::problem("forwarding", what, format!("tenurectl tenant move {name} --to-cell {}", shell_word(former))))
+    let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(former));
+    Some(Diagnosis::problem("forwarding", what, remedy).with(Effect::Fixes))
 }
 
-fn old_data(record: Holding<'_>, home: Holding<'_>) -> Option<Finding> {
+fn old_data(record: Holding<'_>, home: Holding<'_>) -> Option<Diagnosis> {
     if !record.has_data() {
         return None;
     }
 
     let what = format!("{:?} has left, and its old data is still here", record.tenant.name);
-    Some(Finding::problem("leftover", what, home.settle()))
+    Some(Diagnosis::problem("leftover", what, home.settle()).with(Effect::Fixes))
 }
 
-fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> Option<Finding> {
+fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> Option<Diagnosis> {
     let name = &record.tenant.name;
     let residence = Residence::of(record.tenant);
     let proxied = format!("{name:?} is proxied to {}", residence.proxied_to().join(","));
@@ -160,7 +161,7 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
     let revocation = if is_revoked { Some("the record's certificate is revoked".to_string()) } else { None };
     if let Some(why) = record.failure(cells).or(revocation) {
         let what = format!("{proxied}, where its clients get no answer: {why}");
-        return Some(Finding::problem("forwarding", what, home.settle()));
+        return Some(Diagnosis::problem("forwarding", what, home.settle()).with(Effect::Fixes));
     }
 
     let listed = home.cell.client_list.tenants.get(name).map(|of| of.member_endpoints.clone());
@@ -174,10 +175,10 @@ fn forwarding(record: Holding<'_>, home: Holding<'_>, cells: &[CellReport]) -> O
 
     // The loss of one member would cut the tenant's clients off.
     let is_problem = named == 1 && present.len() > 1;
-    Some(Finding { kind: "forwarding", is_problem, what, remedy: home.settle() })
+    Some(Diagnosis::new("forwarding", is_problem, what, home.settle()).with(Effect::Fixes))
 }
 
-fn proxied_clients(record: Holding<'_>, home: Holding<'_>) -> Option<Finding> {
+fn proxied_clients(record: Holding<'_>, home: Holding<'_>) -> Option<Diagnosis> {
     let count = connections(record.tenant);
     if count == 0 {
         return None;
@@ -190,11 +191,11 @@ fn proxied_clients(record: Holding<'_>, home: Holding<'_>) -> Option<Finding> {
         Some(object) => (format!("{what}, which are in the Secret of the Tenant {object}"), home.command("clients")),
         None => (what, format!("tenurectl tenant credentials {name} --out {name}-credentials --force")),
     };
-    Some(Finding::note("forwarding", what, remedy))
+    Some(Diagnosis::note("forwarding", what, remedy))
 }
 
 /// Looks at a record whose tenant is in none of these cells.
-fn without_home(record: Holding<'_>, cells: &[CellReport], is_whole: bool) -> Option<Finding> {
+fn without_home(record: Holding<'_>, cells: &[CellReport], is_whole: bool) -> Option<Diagnosis> {
     let name = &record.tenant.name;
     let has_left = format!("{name:?} has left for {}", Residence::of(record.tenant).proxied_to().join(","));
     let was_deleted = matches!(record.life.newest(), Newest::Certain(state) if state.end() == StayEnd::Deleted);
@@ -203,15 +204,15 @@ fn without_home(record: Holding<'_>, cells: &[CellReport], is_whole: bool) -> Op
     Some(match record.failure(cells) {
         _ if was_deleted && is_whole => {
             let what = format!("{has_left}, and was deleted there: {} frees its name", record.command("delete"));
-            Finding::note("leftover", what, record.command("get"))
+            Diagnosis::note("leftover", what, record.command("get"))
         }
         Some(why) => {
             let what = format!("{has_left}, where its clients get no answer: {why}. Start or restore that cell");
-            Finding::problem("leftover", what, find_cell)
+            Diagnosis::problem("leftover", what, find_cell)
         }
         None if is_whole => {
             let what = format!("{has_left}, which is no known cell: add that cell with tenurectl cell add");
-            Finding::note("leftover", what, find_cell)
+            Diagnosis::note("leftover", what, find_cell)
         }
         None => return None,
     })

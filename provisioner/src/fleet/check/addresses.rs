@@ -8,7 +8,7 @@ use tenure_admin_api::v1::get_cell_response::Member;
 use tenure_admin_api::v1::known_client::Way;
 
 use super::clients::LIST;
-use super::finding::Finding;
+use super::finding::Diagnosis;
 use super::operated::CellChange;
 use super::report::CellReport;
 use crate::fleet::address::{AddressFailure, failure_at};
@@ -18,7 +18,7 @@ use crate::fleet::hosted::OBJECT_NAME_LABEL;
 /// A client with this many connections has one to each member that it knows.
 const SPREAD_CONNECTIONS: u64 = 8;
 
-pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
+pub(super) async fn findings(cell: &CellReport) -> Vec<Diagnosis> {
     let of_members = join_all(cell.status.members.iter().map(|member| of_member_url(cell, member))).await;
     let mut all = Vec::from_iter(of_members.into_iter().flatten());
     // New credentials would name a wrong address too, so that is to be mended first.
@@ -32,13 +32,13 @@ pub(super) async fn findings(cell: &CellReport) -> Vec<Finding> {
 
     for member in cell.members.iter().filter(|member| !member.peer_url_mismatch.is_empty()) {
         let what = format!("member {:?} {}", member.name, member.peer_url_mismatch);
-        all.push(Finding::note("member", what, cell.command("cell status")));
+        all.push(Diagnosis::note("member", what, cell.command("cell status")));
     }
     all
 }
 
 /// Tries the new address of a member, unless a client has come by it.
-async fn of_member_url(cell: &CellReport, member: &Member) -> Option<Finding> {
+async fn of_member_url(cell: &CellReport, member: &Member) -> Option<Diagnosis> {
     let url = https_url_of(member)?;
     let is_up = cell.members.iter().any(|answering| answering.id == member.id);
     if !is_up || since_ms(cell, member) == 0 || cell.client_list.clients.iter().any(|client| client.has_called([&url]))
@@ -62,7 +62,7 @@ async fn of_member_url(cell: &CellReport, member: &Member) -> Option<Finding> {
          --advertise-client-urls or its certificate",
         member.name
     );
-    Some(Finding::problem("member", what, cell.command("cell status")))
+    Some(Diagnosis::problem("member", what, cell.command("cell status")))
 }
 
 fn https_url_of(member: &Member) -> Option<String> {
@@ -71,7 +71,7 @@ fn https_url_of(member: &Member) -> Option<String> {
 
 /// The network may keep this machine from an address that works. So silence there is a problem only
 /// if clients came by that address, and all have gone.
-async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
+async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Diagnosis> {
     let clients = || cell.client_list.clients.iter().filter(|client| client.seen.way() != Way::Proxied);
     if clients().any(|client| client.is_connected() && client.has_called([url])) {
         return None;
@@ -87,11 +87,11 @@ async fn of_stable_url(cell: &CellReport, url: &String) -> Option<Finding> {
         AddressFailure::NoMember(_) => (have_gone, "Look at its load balancer or DNS record".to_string()),
     };
     let what = format!("credentials name {url}, which fails from here: {failure}. {step}");
-    Some(Finding { kind: "address", is_problem, what, remedy: cell.command("cell access") })
+    Some(Diagnosis::new("address", is_problem, what, cell.command("cell access")))
 }
 
 /// Finds the clients that lack members. It is a problem if one more loss would cut a client off.
-fn of_credentials(cell: &CellReport) -> Vec<Finding> {
+fn of_credentials(cell: &CellReport) -> Vec<Diagnosis> {
     let voters = Vec::from_iter(cell.status.members.iter().filter(|member| !member.is_learner));
     let mut problems = Vec::new();
     let mut notes = Vec::new();
@@ -139,7 +139,7 @@ fn of_credentials(cell: &CellReport) -> Vec<Finding> {
     [of_changed_members(cell, &problems, true), of_changed_members(cell, &notes, false)].into_iter().flatten().collect()
 }
 
-fn of_changed_members(cell: &CellReport, clients: &[String], is_problem: bool) -> Option<Finding> {
+fn of_changed_members(cell: &CellReport, clients: &[String], is_problem: bool) -> Option<Diagnosis> {
     if clients.is_empty() {
         return None;
     }
@@ -150,7 +150,7 @@ fn of_changed_members(cell: &CellReport, clients: &[String], is_problem: bool) -
         some_of(clients),
         cell.renewal()
     );
-    Some(Finding { kind: "address", is_problem, what, remedy: cell.command(LIST) })
+    Some(Diagnosis::new("address", is_problem, what, cell.command(LIST)))
 }
 
 /// Returns when the cell got a member's address. 0: it has always had it.

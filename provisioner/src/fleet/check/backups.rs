@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::{FolderSummary, StayEnd};
 
-use super::finding::Finding;
+use super::finding::{Diagnosis, Effect};
 use crate::fleet::cell::Reached;
 use crate::fleet::life::{Evidence, KnownState, Newest, TenantLife, Witnesses, is_recent, named};
 use crate::fleet::members::{Members, is_without_backup};
@@ -102,7 +102,7 @@ pub(super) async fn of_folders(
     witnesses: &Witnesses,
     evidence: &Evidence,
     lives: &[TenantLife<'_>],
-) -> Vec<(String, Finding)> {
+) -> Vec<(String, Diagnosis)> {
     let mut unserved = BTreeMap::<_, Vec<_>>::new();
     let mut doubled = BTreeMap::<_, Vec<_>>::new();
     for life in lives {
@@ -139,7 +139,7 @@ pub(super) async fn of_folders(
                  members, or add it with tenurectl cell add",
                 names(&states)
             );
-            add(Finding::problem("duplicate", what, LIST_CELLS.to_string()));
+            add(Diagnosis::problem("duplicate", what, LIST_CELLS.to_string()));
         } else if owner.is_some() {
             lost.iter().map(|state| missing_in_cell(state, lives)).for_each(add);
         } else if running.contains(name) {
@@ -147,20 +147,20 @@ pub(super) async fn of_folders(
                 "a cell that is not known writes the folder {name}, with {}: add it with tenurectl cell add",
                 names(&lost)
             );
-            add(Finding::note("unserved", what, LIST_CELLS.to_string()));
+            add(Diagnosis::note("unserved", what, LIST_CELLS.to_string()));
         } else if !folder.unreadable.is_empty() {
             let what = format!(
                 "the folder {name} is of no known cell, and its tenants are not checked: {}",
                 folder.unreadable
             );
-            add(Finding::note("store", what, LIST_CELLS.to_string()));
+            add(Diagnosis::note("store", what, LIST_CELLS.to_string()));
         } else if !lost.is_empty() {
             let what = format!(
                 "no cell serves {}, of the folder {name}, which ends at {until}: if that cell runs, add it with \
                  tenurectl cell add, and otherwise restore it as in disaster-recovery.md",
                 names(&lost)
             );
-            add(Finding::problem("unserved", what, LIST_CELLS.to_string()));
+            add(Diagnosis::problem("unserved", what, LIST_CELLS.to_string()));
         }
     }
     all
@@ -183,7 +183,7 @@ async fn written_by_unknown_cells(
 }
 
 /// The cell has gone back in time, or its restore has left the tenant out.
-fn missing_in_cell(state: &KnownState, lives: &[TenantLife<'_>]) -> Finding {
+fn missing_in_cell(state: &KnownState, lives: &[TenantLife<'_>]) -> Diagnosis {
     let name = &state.stay.name;
     let uid = &state.stay.uid;
     let until = moment(state.stay.until_seconds * 1_000);
@@ -196,9 +196,9 @@ fn missing_in_cell(state: &KnownState, lives: &[TenantLife<'_>]) -> Finding {
     } else if named(lives, name).iter().any(is_in_doubt) {
         format!("two cells have served it, so choose one of the states that {undelete} lists")
     } else {
-        return Finding::problem("unserved", what, undelete);
+        return Diagnosis::problem("unserved", what, undelete).with(Effect::Fixes);
     };
-    Finding::problem("unserved", format!("{what}: {step}"), LIST_CELLS.to_string())
+    Diagnosis::problem("unserved", format!("{what}: {step}"), LIST_CELLS.to_string())
 }
 
 fn names(states: &[KnownState]) -> String {

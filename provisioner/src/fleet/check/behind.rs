@@ -3,7 +3,7 @@
 use tenure_archive::going_back::{BEHIND_BACKUP_LABEL, LostWrites};
 use tenure_archive::summary::StayEnd;
 
-use super::finding::Finding;
+use super::finding::Diagnosis;
 use crate::fleet::life::{KnownState, TenantLife};
 use crate::output::{moment, shell_word};
 
@@ -11,7 +11,7 @@ use crate::output::{moment, shell_word};
 const NOTED_SECONDS: i64 = 7 * 24 * 60 * 60;
 
 /// Returns the findings of one tenant, each with the name of its cell.
-pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
+pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Diagnosis)> {
     let mut all = Vec::new();
     for (state, tenant) in life.held.iter().filter(|(state, _)| state.end() == StayEnd::Open) {
         let cell = state.cell.clone().unwrap_or_default();
@@ -20,7 +20,7 @@ pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
         let remedy = format!("tenurectl backup list {target}");
 
         if let Some(lost) = tenant.labels.get(BEHIND_BACKUP_LABEL).and_then(|value| LostWrites::of_label(value)) {
-            all.push((cell, Finding::problem("behind", of_lost_writes(name, &target, lost), remedy)));
+            all.push((cell, Diagnosis::problem("behind", of_lost_writes(name, &target, lost), remedy)));
         } else if let Some(later) = life.stays.iter().find(|later| was_restored_without(state, later)) {
             let restored = moment(state.stay.restored_seconds * 1_000);
             let until = moment(later.stay.until_seconds * 1_000);
@@ -30,7 +30,7 @@ pub(super) fn findings(life: &TenantLife<'_>) -> Vec<(String, Finding)> {
                  tenurectl tenant restore {target} --at {until}",
                 later.folder
             );
-            all.push((cell, Finding::note("behind", what, remedy)));
+            all.push((cell, Diagnosis::note("behind", what, remedy)));
         }
     }
     all

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use tenure_admin_api::v1::known_client::Risk;
 use tenure_admin_api::v1::{GetMemberResponse, Tenant};
 
-use super::finding::Finding;
+use super::finding::Diagnosis;
 use super::operated::{CellChange, tenant_object};
 use super::report::CellReport;
 use crate::fleet::client_list::{SeenClient, some_of};
@@ -23,7 +23,7 @@ const TRYING_MS: i64 = 300_000;
 /// The life of a certificate that nobody renews.
 const ONE_CALL_MS: i64 = 600_000;
 
-pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Finding> {
+pub(super) fn findings(cell: &CellReport, evidence: &Evidence) -> Vec<Diagnosis> {
     let mut all = of_risks(cell);
     all.extend(of_deserted(cell));
     all.extend(of_absent(cell));
@@ -42,7 +42,7 @@ fn with_risk(client: &SeenClient) -> String {
     format!("{client} {}", client.risk())
 }
 
-fn of_risks(cell: &CellReport) -> Vec<Finding> {
+fn of_risks(cell: &CellReport) -> Vec<Diagnosis> {
     let mut at_risk = Vec::from_iter(cell.client_list.clients.iter().filter(|client| client.is_at_risk()));
     at_risk.sort_by_key(|client| client.seen.not_after_ms);
 
@@ -54,7 +54,7 @@ fn of_risks(cell: &CellReport) -> Vec<Finding> {
     by_risk.into_iter().rev().map(|(risk, clients)| of_risk(cell, risk, &clients)).collect()
 }
 
-fn of_risk(cell: &CellReport, risk: Risk, clients: &[String]) -> Finding {
+fn of_risk(cell: &CellReport, risk: Risk, clients: &[String]) -> Diagnosis {
     let renew = cell.renewal();
     let add_host = CellChange::AddHost.advice(&cell.status);
     let (kind, step) = match risk {
@@ -74,11 +74,11 @@ fn of_risk(cell: &CellReport, risk: Risk, clients: &[String]) -> Finding {
             ),
         ),
     };
-    Finding::problem(kind, format!("{}. {step}", some_of(clients)), cell.command(LIST))
+    Diagnosis::problem(kind, format!("{}. {step}", some_of(clients)), cell.command(LIST))
 }
 
 /// Whatever keeps a tenant's clients out, and whether or not a member has seen them try.
-fn of_deserted(cell: &CellReport) -> Option<Finding> {
+fn of_deserted(cell: &CellReport) -> Option<Diagnosis> {
     let deserted = Vec::from_iter(cell.served().filter(|tenant| cell.client_list.has_lost_clients(tenant)));
     let first = deserted.first()?;
 
@@ -103,11 +103,11 @@ fn of_deserted(cell: &CellReport) -> Option<Finding> {
         some_of(&names),
         first.name
     );
-    Some(Finding::problem("deserted", what, cell.command(LIST)))
+    Some(Diagnosis::problem("deserted", what, cell.command(LIST)))
 }
 
 /// Notes the clients that connect now and then, and have not come with a later certificate.
-fn of_absent(cell: &CellReport) -> Option<Finding> {
+fn of_absent(cell: &CellReport) -> Option<Diagnosis> {
     let absent = cell.client_list.clients.iter().filter(|of| !of.is_connected() && of.seen.risk() == Risk::EndsSoon);
     let absent = absent.filter(|client| has_last_certificate(cell, client) && !was_for_one_call(client));
     let absent = Vec::from_iter(absent.map(with_risk));
@@ -116,7 +116,7 @@ fn of_absent(cell: &CellReport) -> Option<Finding> {
     }
 
     let what = format!("not connected now, but seen within a day: {}. {}", some_of(&absent), cell.renewal());
-    Some(Finding::note("certificate", what, cell.command(LIST)))
+    Some(Diagnosis::note("certificate", what, cell.command(LIST)))
 }
 
 /// Returns whether the client's user was seen with no certificate that ends later.
@@ -131,7 +131,7 @@ fn was_for_one_call(client: &SeenClient) -> bool {
 }
 
 /// Nobody may use these certificates, so they are a problem only where members cannot tell.
-fn of_unseen(cell: &CellReport) -> Option<Finding> {
+fn of_unseen(cell: &CellReport) -> Option<Diagnosis> {
     if cell.unseen_ends.is_empty() {
         return None;
     }
@@ -142,11 +142,11 @@ fn of_unseen(cell: &CellReport) -> Option<Finding> {
         cell.renewal()
     );
     let is_problem = cell.client_list.older_members > 0;
-    Some(Finding { kind: "certificate", is_problem, what, remedy: cell.command("cell certificates") })
+    Some(Diagnosis::new("certificate", is_problem, what, cell.command("cell certificates")))
 }
 
 /// Notes the connections that have outlived a certificate which a program should have renewed.
-fn of_outlived(cell: &CellReport) -> Option<Finding> {
+fn of_outlived(cell: &CellReport) -> Option<Diagnosis> {
     let connected = cell.served().flat_map(|of| cell.client_list.clients_of(&of.name)).filter(|of| of.is_connected());
     let has_ended = |client: &&SeenClient| (1..cell.status.now_ms).contains(&client.seen.not_after_ms);
     let outlived = Vec::from_iter(connected.filter(has_ended).filter(|client| !client.is_at_risk()));
@@ -159,11 +159,11 @@ fn of_outlived(cell: &CellReport) -> Option<Finding> {
          before you restart the members",
         some_of(&outlived)
     );
-    Some(Finding::note("certificate", what, cell.command(LIST)))
+    Some(Diagnosis::note("certificate", what, cell.command(LIST)))
 }
 
 /// A revocation is taken for intended, but it may have hit a client that missed its renewal.
-fn of_revoked(cell: &CellReport) -> Option<Finding> {
+fn of_revoked(cell: &CellReport) -> Option<Diagnosis> {
     let is_trying = |client: &&SeenClient| {
         client.seen.refusal_cause == "revoked" && cell.status.now_ms - client.seen.refused_at_ms < TRYING_MS
     };
@@ -177,11 +177,11 @@ fn of_revoked(cell: &CellReport) -> Option<Finding> {
          the tenant's present credentials",
         some_of(&trying)
     );
-    Some(Finding::note("refused", what, cell.command(LIST)))
+    Some(Diagnosis::note("refused", what, cell.command(LIST)))
 }
 
 /// These hosts may be strangers.
-fn of_distrust(cell: &CellReport) -> Option<Finding> {
+fn of_distrust(cell: &CellReport) -> Option<Diagnosis> {
     let hosts = Vec::from_iter(&cell.client_list.distrusting_hosts);
     if hosts.is_empty() {
         return None;
@@ -192,12 +192,12 @@ fn of_distrust(cell: &CellReport) -> Option<Finding> {
          ca.crt lacks the cell's CA, or the certificate lacks the host that they call",
         some_of(&hosts)
     );
-    Some(Finding::note("refused", what, cell.command(LIST)))
+    Some(Diagnosis::note("refused", what, cell.command(LIST)))
 }
 
 /// A client that distrusts a member never shows its own certificate. So after a restore with
 /// another CA, the members cannot tell whose clients stay away.
-fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
+fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Diagnosis> {
     let said = evidence.cell(&cell.name)?;
     let own = evidence.folder(cell.backup_folder.as_ref()?)?;
     let former = own.former_folders.iter().filter_map(|name| evidence.folder(name));
@@ -217,10 +217,10 @@ fn of_lost_ca(cell: &CellReport, evidence: &Evidence) -> Option<Finding> {
         some_of(&lost),
         cell.renewal()
     );
-    Some(Finding::problem("certificate", what, cell.command("cell certificates")))
+    Some(Diagnosis::problem("certificate", what, cell.command("cell certificates")))
 }
 
-fn of_older_members(cell: &CellReport) -> Option<Finding> {
+fn of_older_members(cell: &CellReport) -> Option<Diagnosis> {
     if cell.client_list.older_members == 0 {
         return None;
     }
@@ -233,10 +233,13 @@ fn of_older_members(cell: &CellReport) -> Option<Finding> {
         "the members that answer run version 0.3.0 or older{except}. The clients of an older member are not known, \
          and its settings are checked only if the cell was added with its endpoint"
     );
-    Some(Finding::note("member", what, cell.command("cell status")))
+    Some(Diagnosis::note("member", what, cell.command("cell status")))
 }
 
-fn of_issuer(cell: &CellReport, GetMemberResponse { name, issuer_failure, .. }: &GetMemberResponse) -> Option<Finding> {
+fn of_issuer(
+    cell: &CellReport,
+    GetMemberResponse { name, issuer_failure, .. }: &GetMemberResponse,
+) -> Option<Diagnosis> {
     if issuer_failure.is_empty() {
         return None;
     }
@@ -245,10 +248,10 @@ fn of_issuer(cell: &CellReport, GetMemberResponse { name, issuer_failure, .. }: 
         "member {name:?} cannot sign certificates: {issuer_failure}. Its --issuer-key-file must have the key of the \
          first CA in its --issuer-cert-file"
     );
-    Some(Finding::problem("member", what, cell.command("cell status")))
+    Some(Diagnosis::problem("member", what, cell.command("cell status")))
 }
 
-fn of_connections(cell: &CellReport, member: &GetMemberResponse) -> Option<Finding> {
+fn of_connections(cell: &CellReport, member: &GetMemberResponse) -> Option<Diagnosis> {
     if !is_crowded(member) {
         return None;
     }
@@ -258,5 +261,5 @@ fn of_connections(cell: &CellReport, member: &GetMemberResponse) -> Option<Findi
         "member {name:?} has {connections} of at most {connections_max} connections. At that limit new clients wait, \
          because {connections_bound}, or move tenants to another cell"
     );
-    Some(Finding::problem("connections", what, cell.command(LIST)))
+    Some(Diagnosis::problem("connections", what, cell.command(LIST)))
 }

@@ -5,7 +5,7 @@
 
 use tenure_archive::wrong_clock::CLOCKS_DIFFER_MS_MAX;
 
-use super::finding::Finding;
+use super::finding::Diagnosis;
 
 /// The most by which this machine's clock may differ from all members'. It only says what `-10m`
 /// means, and a laptop's clock is less exact than a server's.
@@ -37,7 +37,7 @@ impl ClockReading {
 }
 
 /// `remedy` shows the members.
-pub(super) fn finding(readings: &[ClockReading], remedy: String) -> Option<Finding> {
+pub(super) fn finding(readings: &[ClockReading], remedy: String) -> Option<Diagnosis> {
     let fastest = readings.iter().map(|reading| reading.least_ms).max()?;
     let slowest = readings.iter().map(|reading| reading.most_ms).min()?;
     let nearest = readings.iter().map(ClockReading::certain_ms).min_by_key(|ms| ms.unsigned_abs())?;
@@ -50,7 +50,7 @@ pub(super) fn finding(readings: &[ClockReading], remedy: String) -> Option<Findi
     } else {
         return None;
     };
-    Some(Finding::problem("clock", what, remedy))
+    Some(Diagnosis::problem("clock", what, remedy))
 }
 
 fn in_words(ahead_ms: i64) -> String {
@@ -69,7 +69,7 @@ mod tests {
     /// Each call begins at 0. A pair has the member's time, and how long its call took.
     fn said(answers: &[(i64, i64)]) -> Option<String> {
         let readings = answers.iter().map(|(told_ms, took_ms)| ClockReading::new("m", *told_ms, 0, *took_ms));
-        finding(&Vec::from_iter(readings), String::new()).map(|finding| finding.what)
+        finding(&Vec::from_iter(readings), String::new()).map(|found| found.finding.what)
     }
 
     #[test]

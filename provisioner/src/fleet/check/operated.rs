@@ -16,6 +16,8 @@ pub(super) enum CellChange {
     ReplaceCa,
     AddHost,
     RaiseCapacity,
+    EnlargeDisks,
+    AddMemory,
     SpreadOverZones,
 }
 
@@ -38,6 +40,8 @@ impl CellChange {
                     .into()
             }
             Self::RaiseCapacity => "--tenants or --stored-bytes raises that".into(),
+            Self::EnlargeDisks => "enlarge the disks".into(),
+            Self::AddMemory => "give the members more memory".into(),
             Self::SpreadOverZones => "give each member its --zone, and replace a member as in members.md".into(),
         }
     }
@@ -54,6 +58,8 @@ impl CellChange {
             Self::ReplaceCa => "that is a CA, so follow \"Replace the CA\" in operator-certificates.md".into(),
             Self::AddHost => format!("Add that host to {}", field("serverNames")),
             Self::RaiseCapacity => format!("spec.capacity of the Cell {cell} raises that"),
+            Self::EnlargeDisks => format!("raise {}", field("storage.size")),
+            Self::AddMemory => format!("raise the memory in {}", field("resources")),
             Self::SpreadOverZones => format!("set {} to Required", field("zoneSpread")),
         }
     }

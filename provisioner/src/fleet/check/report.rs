@@ -12,9 +12,10 @@ use tenure_x509::files::{certificates, certificates_of};
 
 use super::backups;
 use super::clocks::{self, ClockReading};
-use super::finding::Finding;
-use super::hold;
+use super::finding::{Diagnosis, Effect, Finding};
 use super::operated::{self, CellChange, cell_object, tenant_object};
+use super::patience::{self, is_down};
+use super::{hold, members, waits};
 use crate::fleet::IMPORT_SOURCE_PREFIX;
 use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::client_list::ClientList;
@@ -47,6 +48,9 @@ pub struct CellReport {
     /// The second as of which all tenants can be restored. `None`: it keeps no backup.
     pub backup_until_seconds: Option<i64>,
     pub findings: Vec<Finding>,
+    /// Internal. The same, each with what its command does.
+    #[doc(hidden)]
+    pub diagnoses: Vec<Diagnosis>,
     /// `None`: they are not known.
     pub(super) tenants: Option<Vec<api::Tenant>>,
     pub(super) client_list: ClientList,
@@ -93,16 +97,16 @@ impl CellReport {
     }
 
     pub(super) fn has(&self, kind: &str) -> bool {
-        self.findings.iter().any(|finding| finding.kind == kind)
+        self.diagnoses.iter().any(|found| found.finding.kind == kind)
     }
 
     pub(super) fn member_urls(&self) -> Vec<String> {
         self.status.members.iter().flat_map(|member| member.client_urls.clone()).collect()
     }
 
-    /// Adds a problem that this command of `tenurectl` mends in this cell.
+    /// Adds a problem for which this command of `tenurectl` is a start in this cell.
     pub(super) fn add(&mut self, kind: &'static str, what: String, command: &str) {
-        self.problem(kind, what, self.command(command));
+        self.add_with(Effect::Starts, kind, what, command);
     }
 
     pub(super) fn command(&self, command: &str) -> String {
@@ -121,12 +125,12 @@ impl CellReport {
         }
     }
 
-    fn problem(&mut self, kind: &'static str, what: String, remedy: String) {
-        self.findings.push(Finding::problem(kind, what, remedy));
+    fn add_with(&mut self, effect: Effect, kind: &'static str, what: String, command: &str) {
+        self.diagnoses.push(Diagnosis::problem(kind, what, self.command(command)).with(effect));
     }
 
     fn note(&mut self, kind: &'static str, what: String, remedy: String) {
-        self.findings.push(Finding::note(kind, what, remedy));
+        self.diagnoses.push(Diagnosis::note(kind, what, remedy));
     }
 
     /// Returns how a certificate with this end is described, if that is soon.
@@ -145,7 +149,7 @@ impl CellReport {
         let Some(spread) = ZoneSpread::of(&self.status, &Zones::of_labels(&default.labels)) else { return };
 
         let what = match spread.verdict() {
-            ZoneVerdict::Survives => spread.to_string(),
+            ZoneVerdict::Survives | ZoneVerdict::WeakenedTo(_) => spread.to_string(),
             ZoneVerdict::DependsOn(_) | ZoneVerdict::Unknown => {
                 format!("{spread}. With three zones, {}", CellChange::SpreadOverZones.advice(&self.status))
             }
@@ -175,8 +179,10 @@ impl CellReport {
     }
 
     async fn ask(&mut self, cell: &Cell) -> Result<(), CellsError> {
-        self.status = cell.status().await?;
+        let (status, problems) = patience::status(cell).await?;
+        self.status = status;
         self.look_at_members();
+        self.diagnoses.extend(members::findings(&self.status, &problems, |command| self.command(command)));
         if !self.status.problem.is_empty() {
             self.add("majority", self.status.problem.clone(), "cell status");
             return Ok(());
@@ -199,7 +205,8 @@ impl CellReport {
         }
 
         let mut members = Members::of(cell).await?;
-        for error in &members.unanswered {
+        let down = Vec::from_iter(self.status.members.iter().filter(|member| is_down(member)).map(|member| member.id));
+        for error in members.unanswered_except(&down) {
             self.add("unreachable", error.of_one_member(), "cell status");
         }
 
@@ -208,13 +215,14 @@ impl CellReport {
             accused.extend(self.ask_member(&title, &mut member).await?);
         }
         self.look_at_differences(&accused);
-        self.findings.extend(clocks::finding(&self.clocks, self.command("cell status")));
+        self.diagnoses.extend(clocks::finding(&self.clocks, self.command("cell status")));
 
         self.ask_backup(&mut members).await;
         self.ask_for_reports(&members).await?;
+        self.diagnoses.extend(waits::findings(&self.status, &members, |command| self.command(command)).await?);
         // The question needs all members, and waits for one that hangs.
         if self.status.members.iter().filter_map(|member| member.health.as_ref()).all(|health| health.is_up) {
-            self.findings.extend(hold::finding(&members, &self.name, self.status.now_ms).await?);
+            self.diagnoses.extend(hold::finding(&members, &self.name, self.status.now_ms).await?);
         }
 
         self.client_list = ClientList::of(&members, "").await?;
@@ -256,7 +264,7 @@ impl CellReport {
                     self.command(&format!("tenant import {} --open-copy", restore.name))
                 );
             }
-            self.add("transfer", what, &format!("tenant restore {} --cancel", restore.name));
+            self.add_with(Effect::DropsData, "transfer", what, &format!("tenant restore {} --cancel", restore.name));
         }
 
         for tenant in &tenants {
@@ -371,7 +379,7 @@ impl CellReport {
     }
 
     async fn ask_backup(&mut self, members: &mut Members) {
-        match members.backup().await {
+        match patience::backup(members).await {
             Err(error) if is_without_backup(&error) => {
                 self.backup_until_seconds = None;
                 let what = format!("it keeps no backup: {}", CellChange::StartBackup.advice(&self.status));
@@ -415,14 +423,15 @@ impl CellReport {
             return self.add("limit", what, &format!("tenant usage {name}"));
         }
         let raised_limit = limit.max(stored_bytes).saturating_mul(2);
-        self.add("limit", what, &format!("tenant limits {name} --stored-bytes {raised_limit}"));
+        self.add_with(Effect::Fixes, "limit", what, &format!("tenant limits {name} --stored-bytes {raised_limit}"));
     }
 
     fn look_at(&mut self, tenant: &api::Tenant) {
         let name = &tenant.name;
         if !Residence::of(tenant).is_served() {
             let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(&self.name));
-            self.problem("transfer", format!("the move of {name:?} into this cell is unfinished"), remedy);
+            let what = format!("the move of {name:?} into this cell is unfinished");
+            self.diagnoses.push(Diagnosis::problem("transfer", what, remedy).with(Effect::Fixes));
         }
         if let Some(cause) = stopped_because(tenant) {
             let what = format!("{name:?} is stopped, because {cause}: bring it back as in stopped-tenant.md");
@@ -446,7 +455,7 @@ impl CellReport {
                 "{name:?} trusts single certificates beside its CA. Once its clients have new ones, and before a \
                  downgrade to 0.3.0, give the CA alone to tenurectl tenant trusted-ca --file"
             );
-            self.findings.push(Finding::note("certificate", what, self.command(&format!("tenant clients {name}"))));
+            self.diagnoses.push(Diagnosis::note("certificate", what, self.command(&format!("tenant clients {name}"))));
         }
 
         let last_end_ms = own.iter().filter(|der| is_ca(der)).filter_map(|der| end_ms(der)).max();
@@ -455,10 +464,6 @@ impl CellReport {
             self.add("certificate", what, &format!("tenant get {name}"));
         }
     }
-}
-
-fn is_down(member: &Member) -> bool {
-    member.health.as_ref().is_some_and(|health| !health.is_up)
 }
 
 /// Returns whether a tenant refuses a listed certificate. A cell that the tenant has left lists its
@@ -485,8 +490,8 @@ mod tests {
             report.status.members = vec![Member::default(); voters];
             report.status.members.push(Member { id: 10, is_learner: true, ..Member::default() });
             report.look_at_members();
-            assert_eq!(report.findings.len(), problems);
-            assert!(report.findings.iter().all(|finding| finding.what.ends_with("etcdctl member promote a")));
+            assert_eq!(report.diagnoses.len(), problems);
+            assert!(report.diagnoses.iter().all(|found| found.finding.what.ends_with("etcdctl member promote a")));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
 
 use super::moment::seconds;
@@ -19,11 +20,15 @@ pub(crate) enum Sort {
 
 #[derive(Args)]
 pub(crate) struct TopArgs {
+    /// Says once why this tenant is slow, or that the store is not the cause.
+    #[arg(conflicts_with_all = ["sort", "rows", "resources"])]
+    pub(crate) tenant: Option<String>,
     /// What tenants are sorted by, the highest first.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) sort: Sort,
-    /// Seconds from one measurement to the next.
+    /// Seconds from one measurement to the next. With a tenant the default is 5.
     #[arg(long, default_value = "2", value_parser = seconds, hide_short_help = true)]
+    #[arg(default_value_if("tenant", ArgPredicate::IsPresent, "5"))]
     pub(crate) interval: Duration,
     /// Prints one measurement and exits.
     #[arg(long)]

@@ -13,6 +13,7 @@ use tenure_provisioner::cell_init::{self, Member, Start};
 use tenure_provisioner::cells::{Cell, Cells, CellsError, Reached};
 use tenure_provisioner::connect::TlsFiles;
 use tenure_provisioner::fleet::identity::CellIdentity;
+use tenure_provisioner::fleet::member_problems::{DiskRoom, MemberProblems};
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::fleet::zones::{self, ZoneSpread, ZoneVerdict, Zones};
 use tenure_provisioner::kubectl::PodEndpoint;
@@ -220,12 +221,12 @@ fn endpoints_text(cell: &Cell) -> String {
 
 pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()> {
     let cell = target.only_chosen().await?;
-    let (status, kind) = cell.status_with_problem().await?;
+    let (status, kind, problems) = cell.status_with_problems().await?;
     let zones = zones_of(&cell, &status).await;
     let spread = ZoneSpread::of(&status, &zones);
 
-    let rows = || status.members.iter().map(output::member_row).collect::<Vec<_>>();
-    let data = || with_zones(cell_status_data(&cell, &status), &status, &zones);
+    let rows = || status.members.iter().map(|member| member_row(member, &problems)).collect::<Vec<_>>();
+    let data = || with_zones(cell_status_data(&cell, &status, &problems), &status, &zones);
     print_as(format, || output::table(&output::MEMBER_HEAD, &rows()), data)?;
     if let Some(spread) = spread {
         eprintln!("tenurectl: {}", output::printable(&spread.to_string()));
@@ -245,12 +246,28 @@ pub(crate) async fn status(target: &Target, format: Format) -> anyhow::Result<()
         "" if !status.members.iter().any(|member| member.is_leader) => {
             bail!("the cell has no leader, so it serves nobody: repeat this in a few seconds")
         }
+        "" if problems.disk_room() == DiskRoom::None => {
+            bail!("the cell refuses all writes, because its disks are full: see docs/operations/disk-full.md")
+        }
         "" => Ok(()),
         problem if matches!(kind, api::CellProblem::MajorityLost | api::CellProblem::NotBegun) => {
             bail!("{problem}: {}", advice::MAJORITY_LOST)
         }
         problem => bail!("{problem}"),
     }
+}
+
+/// Returns a member's row. The state of one that is up ends with what it says of itself.
+fn member_row(member: &api::get_cell_response::Member, problems: &MemberProblems) -> Vec<String> {
+    let mut row = output::member_row(member);
+    let words = problems.in_words(member.id);
+    if let Some(state) = row.last_mut()
+        && member.health.as_ref().is_some_and(|health| health.is_up)
+        && !words.is_empty()
+    {
+        *state = format!("up: {}", words.join("; "));
+    }
+    row
 }
 
 /// Returns no zones for a cell that does not serve, because its status matters more then.
@@ -272,7 +289,7 @@ fn with_zones(mut data: Value, status: &api::GetCellResponse, zones: &Zones) -> 
     }
     data["survives_zone_loss"] = match spread.verdict() {
         ZoneVerdict::Survives => json!(true),
-        ZoneVerdict::DependsOn(_) => json!(false),
+        ZoneVerdict::DependsOn(_) | ZoneVerdict::WeakenedTo(_) => json!(false),
         ZoneVerdict::Unknown => Value::Null,
     };
     data
@@ -328,11 +345,21 @@ fn cell_data(cell: &Cell, status: &api::GetCellResponse) -> Value {
 }
 
 /// Returns [`cell_data`] with the health of each member.
-fn cell_status_data(cell: &Cell, status: &api::GetCellResponse) -> Value {
+fn cell_status_data(cell: &Cell, status: &api::GetCellResponse, problems: &MemberProblems) -> Value {
     let mut data = cell_data(cell, status);
     for (at, member) in status.members.iter().enumerate() {
         output::add_health(&mut data["members"][at], member);
+        add_problems(&mut data["members"][at], problems.of(member.id));
     }
     data["problem"] = Some(&status.problem).filter(|problem| !problem.is_empty()).cloned().into();
     data
+}
+
+/// Both fields are null for a member that does not tell.
+fn add_problems(data: &mut Value, member: Option<&api::MemberProblems>) {
+    let problem = |problem: &api::member_problems::Problem| json!({ "kind": problem.kind, "text": problem.text });
+    data["problems"] = json!(member.map(|member| Vec::from_iter(member.problems.iter().map(problem))));
+    data["copy"] = json!(member.and_then(|member| member.copy).map(|copy| {
+        json!({ "copied_bytes": copy.copied_bytes, "whole_bytes": copy.whole_bytes, "seconds_left": copy.seconds_left })
+    }));
 }

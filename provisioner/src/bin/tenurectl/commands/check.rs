@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tenure_provisioner::fleet::check::{CellReport, Finding, check};
+use tenure_provisioner::fleet::check::{CellReport, Diagnosis, Effect, check};
 use tenure_provisioner::fleet::placement::hosted;
 use tenure_provisioner::output::{Format, bytes, moment, printable, table};
 
@@ -33,9 +33,10 @@ fn text(reports: &[CellReport]) -> String {
     let mut text = table(&head, &reports.iter().map(row).collect::<Vec<_>>());
 
     for report in reports {
-        for finding in &report.findings {
+        for found in &report.diagnoses {
+            let finding = &found.finding;
             let level = if finding.is_problem { "problem" } else { "note" };
-            let line = format!("{level} in {}: {}", report.name, finding.text());
+            let line = format!("{level} in {}: {}", report.name, found.text());
             // The texts have names that others have chosen.
             let [line, remedy] = [&line, &finding.remedy].map(|text| printable(&text.replace(char::is_control, " ")));
             text += &format!("\n{line}\n  {remedy}\n");
@@ -72,7 +73,7 @@ fn row(report: &CellReport) -> Vec<String> {
 }
 
 fn data(report: &CellReport) -> Value {
-    let CellReport { name, status, placement, backup_until_seconds, findings, .. } = report;
+    let CellReport { name, status, placement, backup_until_seconds, diagnoses, .. } = report;
     json!({
         "cell": name,
         "members": status.members.len(),
@@ -85,12 +86,12 @@ fn data(report: &CellReport) -> Value {
         "capacity": { "tenants": placement.tenants, "stored_bytes": placement.stored_bytes },
         "cordoned": placement.is_cordoned,
         "backup_until": backup_until_seconds.map(|seconds| moment(seconds * 1_000)),
-        "findings": Vec::from_iter(findings.iter().map(finding_data)),
+        "findings": Vec::from_iter(diagnoses.iter().map(finding_data)),
     })
 }
 
-fn finding_data(finding: &Finding) -> Value {
-    let mut data = json!(finding);
-    data["fixes"] = finding.is_fixed_by_command().into();
+fn finding_data(found: &Diagnosis) -> Value {
+    let mut data = json!(found.finding);
+    data["fixes"] = (found.effect == Effect::Fixes).into();
     data
 }

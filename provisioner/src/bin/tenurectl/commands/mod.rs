@@ -22,6 +22,7 @@ mod print;
 mod relay;
 mod renewal;
 mod restore;
+mod slowness;
 mod snapshot;
 mod stopped;
 mod tenant;

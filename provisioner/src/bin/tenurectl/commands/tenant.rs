@@ -13,8 +13,9 @@ use tenure_provisioner::fleet::hosted::{
     OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, RESTRICTED_LABEL, is_suspended_by_hand, stopped_because,
 };
 use tenure_provisioner::fleet::labels::warning_of;
+use tenure_provisioner::fleet::member_problems::DiskRoom;
 use tenure_provisioner::fleet::occupant::{check_unprotected, only_a_record};
-use tenure_provisioner::fleet::placement::{Order, choose, has_left};
+use tenure_provisioner::fleet::placement::{Order, PlaceError, choose, disk_room, has_left, why_without_room};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 use tenure_provisioner::transfer::TransferError;
@@ -37,6 +38,9 @@ pub(crate) async fn create(
     let (limits, _) = limits.read()?;
     let labels = read_labels(labels)?;
     let mut cell = home_of_new(target, &name).await?;
+    if disk_room(&mut cell).await? == DiskRoom::None && cell.tenant(&name).await?.is_none() {
+        return Err(PlaceError::Closed(vec![why_without_room(&cell.cell.name)]).into());
+    }
 
     let request = api::CreateTenantRequest { name: name.clone(), limits: Some(limits), labels };
     let answer = cell.client.create_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;

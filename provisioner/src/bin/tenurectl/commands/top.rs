@@ -14,8 +14,9 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use tenure_admin_api::v1::get_usage_response::Prefix;
 use tenure_admin_api::v1::top_response::Row;
-use tenure_admin_api::v1::{GetUsageRequest, TopRequest};
-use tenure_provisioner::cells::Reached;
+use tenure_admin_api::v1::{GetUsageRequest, GetWaitsResponse, TopRequest};
+use tenure_provisioner::cells::{CellsError, Reached};
+use tenure_provisioner::fleet::slowness::{MemberWindow, ask_for_warnings};
 use tenure_provisioner::output::{self, Format};
 
 use crate::args::{Sort, TopArgs};
@@ -77,6 +78,24 @@ struct Rates {
 struct Counted {
     now_ms: i64,
     rows: HashMap<String, Row>,
+    /// `None`: the member is too old to tell.
+    own: Option<GetWaitsResponse>,
+}
+
+impl Counted {
+    fn since(&self, then: &Counted) -> Option<MemberWindow> {
+        Some(MemberWindow::between("", then.own.as_ref()?, self.own.as_ref()?))
+    }
+
+    /// Returns the part of the tenants' time in threads for which those had a processor. On a
+    /// starved machine that time is mostly waiting, which is no tenant's doing.
+    fn real_part(&self, then: &Counted, seconds: f64) -> f64 {
+        let grown =
+            |(name, row): (&String, &Row)| row.cpu_us.saturating_sub(then.rows.get(name).map_or(0, |old| old.cpu_us));
+        let counted = self.rows.iter().map(grown).sum::<u64>() as f64 / 1e6 / seconds;
+        let real = self.since(then).and_then(|window| window.processors());
+        real.filter(|real| *real < counted).map_or(1.0, |real| real / counted)
+    }
 }
 
 /// What members reported, by cell and member.
@@ -89,14 +108,15 @@ type Measurement = BTreeMap<(String, String), Counted>;
 async fn measure(members: &mut [Reached]) -> anyhow::Result<Measurement> {
     let asked = members.iter_mut().map(async |of| {
         let answer = of.client.top(TopRequest { limit: u32::MAX }).await;
-        answer.map(|answer| (of.cell.name.clone(), answer.into_inner())).map_err(|status| of.cell.call_error(status))
+        let answer = answer.map_err(|status| of.cell.call_error(status))?.into_inner();
+        Ok::<_, CellsError>((of.cell.name.clone(), answer, ask_for_warnings(of.clone()).await?))
     });
     let (mut measured, mut last) = (Measurement::new(), None);
     for answer in join_all(asked).await {
         match answer {
-            Ok((cell, answer)) => {
+            Ok((cell, answer, own)) => {
                 let rows = answer.rows.into_iter().map(|row| (row.tenant.clone(), row)).collect();
-                measured.insert((cell, answer.member), Counted { now_ms: answer.now_ms, rows });
+                measured.insert((cell, answer.member), Counted { now_ms: answer.now_ms, rows, own });
             }
             Err(error) => last = Some(error),
         }
@@ -112,6 +132,7 @@ fn rates(before: &Measurement, now: &Measurement, sort: Sort) -> Vec<Rates> {
     for (of, counted) in now {
         let then = before.get(of);
         let seconds = then.map_or(0.0, |then| (counted.now_ms - then.now_ms) as f64 / 1e3).max(1e-3);
+        let real_part = then.map_or(1.0, |then| counted.real_part(then, seconds));
         for (tenant, row) in &counted.rows {
             let sum = all.entry((&of.0, tenant)).or_insert_with(|| Rates {
                 cell: of.0.clone(),
@@ -132,7 +153,7 @@ fn rates(before: &Measurement, now: &Measurement, sort: Sort) -> Vec<Rates> {
             sum.requests += rate(|row| row.requests);
             sum.bytes += rate(|row| row.received_bytes.saturating_add(row.sent_bytes));
             sum.throttled += rate(|row| row.throttled);
-            sum.cpu_percent += rate(|row| row.cpu_us) / 1e4;
+            sum.cpu_percent += rate(|row| row.cpu_us) * real_part / 1e4;
         }
     }
     let mut all: Vec<Rates> = all.into_values().collect();
@@ -145,6 +166,17 @@ fn rates(before: &Measurement, now: &Measurement, sort: Sort) -> Vec<Rates> {
     };
     all.sort_by(|a, b| key(b).total_cmp(&key(a)).then_with(|| a.row.tenant.cmp(&b.row.tenant)));
     all
+}
+
+fn warn_of_waits_for_processors(before: &Measurement, now: &Measurement) {
+    for (of @ (cell, member), counted) in now {
+        if let Some(wait) = before.get(of).and_then(|then| counted.since(then)?.starved_wait()) {
+            let milliseconds = wait * 1e3;
+            eprintln!(
+                "tenurectl: warning: a thread of member {member:?} of {cell:?} waits {milliseconds:.1} ms for a processor"
+            );
+        }
+    }
 }
 
 /// Returns the rates as text. `None`: without the column for resources.
@@ -227,6 +259,10 @@ fn data(all: &[Rates], resources: Option<&Resources>) -> Value {
 
 /// Prints a measurement at each interval until an interrupt, which is no error.
 pub(crate) async fn run(target: &Target, format: Format, options: &TopArgs) -> anyhow::Result<()> {
+    if let Some(tenant) = &options.tenant {
+        return super::slowness::run(target, format, tenant, options.interval).await;
+    }
+
     let Answering { reached, missing } = target.reached_members().await?;
     watch(reached, options, format).await?;
     complete(missing)
@@ -253,6 +289,7 @@ async fn watch(mut members: Vec<Reached>, options: &TopArgs, format: Format) -> 
             out.write_all(b"\x1b[H\x1b[2J").context("print")?;
         }
         out.write_all(text(format, &all, resources.as_ref()).as_bytes()).and_then(|()| out.flush()).context("print")?;
+        warn_of_waits_for_processors(&before, &now);
         if options.once {
             return Ok(());
         }
@@ -282,7 +319,7 @@ mod tests {
             };
             (row.tenant.clone(), row)
         };
-        Counted { now_ms, rows: rows.iter().map(row).collect() }
+        Counted { now_ms, rows: rows.iter().map(row).collect(), own: None }
     }
 
     // Two members serve acme, one of them was restarted, and a third joins.
@@ -304,6 +341,18 @@ mod tests {
         assert_eq!(shown, [("acme", 10.0, 9, 7), ("globex", 0.0, 0, 7)]);
         // 50 %: half a processor.
         assert_eq!((all[0].bytes, all[0].throttled, all[0].cpu_percent), (40.0, 20.0, 50.0));
+    }
+
+    #[test]
+    fn no_tenant_is_blamed_for_the_waits_of_a_starved_member() {
+        let at = |now_ms: i64, requests, cpu_us| {
+            let own = GetWaitsResponse { uptime_us: now_ms.unsigned_abs() * 1_000, cpu_us, ..Default::default() };
+            let counted = Counted { own: Some(own), ..counted(now_ms, &[("acme", requests, 0)]) };
+            Measurement::from([(("east".to_string(), "m1".to_string()), counted)])
+        };
+        // The tenant's threads count a whole second, and the member has run for a twentieth.
+        let all = rates(&at(0, 0, 0), &at(1_000, 20, 50_000), Sort::Cpu);
+        assert_eq!(all[0].cpu_percent.round(), 5.0);
     }
 
     #[test]
