@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The tour of `make demo` (docs/start/demo.md). It needs tenured, tenurectl, kube-apiserver,
 # kube-controller-manager and kubectl on the PATH. Every command that it prints is run as printed,
-# and the first one that fails ends the demo. Only `tenurectl check` is repeated.
+# and the first one that fails ends the demo.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/fleet.sh"
@@ -15,14 +15,6 @@ heading() { printf '\n%s# %s%s\n' "$cyan" "$1" "$plain"; }
 show() {
   printf '%s$ %s%s\n' "$green" "$1" "$plain"
   timeout --foreground "$PATIENCE" bash -o pipefail -c "$1" < /dev/null 2>&1 | tee last.log || fail "this failed: $1"
-}
-
-# Repeats a command until it succeeds, and prints it with that output. A busy machine can fail a
-# check, because a member that is silent for less than a second counts as down.
-show_passing() {
-  printf '%s$ %s%s\n' "$green" "$1" "$plain"
-  await "$1" bash -c "$1" < /dev/null
-  cat await.log
 }
 
 # Makes a temporary directory and enters it. Its file `env` points a shell at the demo, and away
@@ -85,7 +77,7 @@ show_failover() {
   show 'kubectl --context globex create -f notes.yaml | grep -c created'
   show 'tenurectl cell status'
   start_member "$leader"
-  await "the return of $leader" tenurectl check
+  await "the return of $leader" bash -c "tenurectl cell status | grep '^$leader .* up'"
   echo "The demo has started $leader again."
 }
 
@@ -109,7 +101,7 @@ show_undo() {
 show_fleet() {
   heading '4. Who is busy, what is wrong, and a report'
   show 'tenurectl top --once'
-  show_passing 'tenurectl check'
+  show 'tenurectl check'
   show 'tenurectl report --out fleet.html'
 }
 

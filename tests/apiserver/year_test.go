@@ -136,6 +136,6 @@ func TestAYear(t *testing.T) {
 	o.run(t, page(t, "move-tenants", "tenant restore acme --at "+moment+" --backup "+bucket+" --backup-key-file backup.key --backup-cell FOLDER",
 		moment, early, bucket, store, "FOLDER", folder))
 	has("imported")
-	until(page(t, "status", "check"))
+	o.run(t, page(t, "status", "check"))
 	harness.Equal(t, "the start of the kube-apiserver", startTime(t, cp), started)
 }

@@ -70,16 +70,16 @@ func TestStalledLeaderHandsOverAndSaysSo(t *testing.T) {
 	if code != http.StatusServiceUnavailable || !strings.Contains(page, "cannot write its log") {
 		t.Errorf("/readyz: %d %s", code, page)
 	}
-	for _, command := range [][]string{{"cell", "status"}, {"check"}} {
-		// A member that answers late counts as down, so the command is repeated.
-		awaitNoError(t, fmt.Sprintf("%v to name %s, and nothing else", command, sick.Name), func() error {
-			said := tenurectlAt(t, append([]*harness.Member{sick}, others...), command...)
-			if strings.Count(said, "answers, but cannot write its log") != 1 || strings.Contains(said, "timed out") {
-				return errors.New(said)
-			}
-			return nil
-		})
+	namesOnlyTheSick := func(command ...string) error {
+		said := tenurectlAt(t, append([]*harness.Member{sick}, others...), command...)
+		if strings.Count(said, "answers, but cannot write its log") != 1 || strings.Contains(said, "timed out") {
+			return errors.New(said)
+		}
+		return nil
 	}
+	// `cell status` shows one moment, in which a member that answers late counts as down.
+	awaitNoError(t, "cell status to name "+sick.Name, func() error { return namesOnlyTheSick("cell", "status") })
+	harness.Must(t, namesOnlyTheSick("check"))
 
 	sick.Faults.Clear()
 	put(t, newClient(t, sick.Endpoint()), "key", "back")

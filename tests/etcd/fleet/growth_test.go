@@ -184,20 +184,9 @@ func (c *growingCell) least(work func()) expense {
 	return e
 }
 
-// passingCheck returns the expense of a `check` that finds nothing. A member that is silent for
-// less than a second fails a check already, so the check is repeated.
-func (c *growingCell) passingCheck() (e expense) {
-	harness.Await(c.t, "a check that passes", func() bool {
-		passes := true
-		e = c.least(func() {
-			if said, err := c.command("check").CombinedOutput(); err != nil {
-				c.t.Logf("check: %v\n%s", err, said)
-				passes = false
-			}
-		})
-		return passes
-	})
-	return e
+// passingCheck returns the expense of a `check` that finds nothing.
+func (c *growingCell) passingCheck() expense {
+	return c.least(func() { harness.Output(c.t, c.command("check")) })
 }
 
 // populate adds tenants through the admin API, because tenurectl would take an hour for them.

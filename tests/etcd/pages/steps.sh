@@ -124,7 +124,7 @@ page_addresses() {
   for i in m1 m2 m3; do [ "$i" = "$leader" ] || { on "$i"; eval "${BLOCKS[NEXT]}"; }; done
   on "$leader"; next
   await eval "${BLOCKS[NEXT++]}"; next
-  rm -r cells; await tenurectl backup verify acme; await tenurectl check; acme_is_whole
+  rm -r cells; await tenurectl backup verify acme; tenurectl check; acme_is_whole
 }
 
 page_damaged-data() {

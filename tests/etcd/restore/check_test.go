@@ -33,7 +33,7 @@ func (f *fleet) findings(flags ...string) (map[string]string, bool) {
 func (f *fleet) offers(command string) bool {
 	said, _ := f.command("check").Output()
 	before, _, isPrinted := strings.Cut(string(said), "\n  "+command+"\n")
-	return isPrinted && !strings.HasSuffix(before, "only a start)")
+	return isPrinted && !strings.HasSuffix(before, "only a start)") && !strings.HasSuffix(before, "drops data)")
 }
 
 // TestCheckOfACellThatIsNotKnown runs the remedies that name a cell by its endpoint.
@@ -64,7 +64,7 @@ func TestCheckRightAfterALoss(t *testing.T) {
 	r.found("west").saved()
 	has(t, r.fails("check"), `no cell serves "acme"`)
 	r.must(r.restoring("west")...)
-	r.awaitPass()
+	r.must("check")
 }
 
 // TestCheckWhileAReplicaCatchesUp lets the last objects of a lost cell arrive during the check.
@@ -101,7 +101,7 @@ func TestCheckBesideARunningCell(t *testing.T) {
 	r.must("cell", "remove", "west")
 	r.cas["east"] = r.cas["west"]
 	r.found("east").saved()
-	r.awaitPass()
+	r.must("check")
 	has(t, fmt.Sprint(r.foundIn("east")), "unserved", folder, `"acme"`)
 }
 
@@ -111,7 +111,7 @@ func TestCheck(t *testing.T) {
 	backup := backupFlags(t, directory(t.TempDir()))
 	west, east := startCell(t, backup...), startCell(t, backup...)
 	f := newFleet(t, map[string]*cell{"west": west, "east": east})
-	passes := func() { harness.Await(t, "a check that passes", func() bool { _, ok := f.findings(); return ok }) }
+	passes := func() { f.must("check") }
 	mend := func(found string) {
 		t.Helper()
 		all, ok := f.findings()

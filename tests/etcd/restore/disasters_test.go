@@ -133,17 +133,6 @@ func (r *region) problem(cell, kind string) string {
 	return all[at].Remedy
 }
 
-// awaitPass waits, because a backup is behind for a moment after each new tenant.
-func (r *region) awaitPass() {
-	r.t.Helper()
-	for range harness.Attempts(harness.Hang) {
-		if _, passes := r.findings(); passes {
-			return
-		}
-	}
-	r.t.Fatalf("waited in vain for a check that passes:\n%s", r.fails("check"))
-}
-
 // saved returns the cell's folder, once that has all tenants as they are now.
 func (c *cell) saved() string {
 	c.t.Helper()
@@ -221,7 +210,7 @@ func TestUndeleteInARebuiltCell(t *testing.T) {
 	})
 	has(t, r.fails("tenant", "undelete", "acme"), "was deleted or moved later", "needs new credentials")
 	harness.Equal(t, "tenants", west.names(), "default")
-	r.awaitPass()
+	r.must("check")
 }
 
 // TestKeysOfTwoCells replaces a key that two cells share, and that only the second one has used.
@@ -287,7 +276,7 @@ func TestRegionInBothOrders(t *testing.T) {
 		harness.Equal(t, "the value of globex, through its record", get(t, globex, "key"), "moved")
 		harness.Equal(t, "the value of the tenant that stays", get(t, stays, "key"), "in the west")
 		opens(t, false, map[string]account{"revoked, in the west": leaked, "revoked, in the east": leaked.at(cells["east"])})
-		r.awaitPass()
+		r.must("check")
 		for _, name := range []string{"west", "east", "west"} {
 			r.must("tenant", "move", "acme", "--to-cell", name)
 			harness.Equal(t, "the value of acme, after a move back", get(t, acme, "key"), "newest")
@@ -324,7 +313,7 @@ func TestTakeOverOfAnOldCopy(t *testing.T) {
 	refused()
 
 	r.follow(r.problem("east", "transfer"))
-	r.awaitPass()
+	r.must("check")
 	harness.Equal(t, "the value", get(t, acme, "key"), "later")
 	opens(t, false, map[string]account{"revoked, in the west": leaked, "revoked, in the east": leaked.at(east)})
 }
@@ -361,7 +350,7 @@ func TestRestoreIntoAServingCell(t *testing.T) {
 	harness.Equal(t, "the settings", settings(), own)
 	harness.Equal(t, "the value", get(t, east.account("acme"), "key"), "lost")
 	put(t, globex, "key", strings.Repeat("more than the lost cell allowed ", 8<<10))
-	r.awaitPass()
+	r.must("check")
 }
 
 // TestInitWithAnExistingCA has only the CA. TestPages starts the members of such a cell.
@@ -426,7 +415,7 @@ func TestCheckOfAForwardingRecord(t *testing.T) {
 		t.Helper()
 		r.follow(r.problem("west", "forwarding"))
 		harness.Must(t, reads(acme))
-		r.awaitPass()
+		r.must("check")
 	}
 
 	// An administrator who does not know the new cell must not be told to cut a client off.
@@ -478,7 +467,7 @@ func TestCheckOfAFollower(t *testing.T) {
 	right := []string{"ETCD_BACKUP=" + directory(r.store), "ETCD_BACKUP_KEY_FILE=" + r.key}
 	cluster := harness.StartWithVariables(t, right, 3, nil, "--backup-interval=1s")
 	r.add("west", &cell{operator: newOperator(t, cluster.Members[0].Server, cluster.Members[1].Server, cluster.Members[2].Server)})
-	r.awaitPass()
+	r.must("check")
 	follower := cluster.Members[(slices.Index(cluster.Members, leader(t, cluster))+1)%3]
 	for _, wrong := range []struct {
 		variables []string
@@ -496,7 +485,7 @@ func TestCheckOfAFollower(t *testing.T) {
 	}
 	follower.AddVariables(right...)
 	follower.Restart()
-	r.awaitPass()
+	r.must("check")
 }
 
 // TestTenantThatACopyLacks starts a cell from a copy that is older than one of its tenants.
@@ -518,7 +507,7 @@ func TestTenantThatACopyLacks(t *testing.T) {
 	harness.Equal(t, "tenants", west.names(), "acme default")
 	r.follow(r.problem("west", "unserved"))
 	harness.Equal(t, "the value", get(t, globex, "key"), "created since")
-	r.awaitPass()
+	r.must("check")
 }
 
 // TestCellThatIsOnlyCutOff restores a cell that runs on, out of the administrator's reach.
@@ -563,7 +552,7 @@ func TestUndeleteOfAMovedTenant(t *testing.T) {
 	east.saved()
 	r.follow(r.problem("east", "forwarding"))
 	harness.Equal(t, "the value at the old address", get(t, acme, "key"), "value")
-	r.awaitPass()
+	r.must("check")
 }
 
 // TestMoveBackAfterANamesake returns to a cell in which another tenant has had the name meanwhile.

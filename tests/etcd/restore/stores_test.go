@@ -30,7 +30,7 @@ func TestOlderCopyOfAFolder(t *testing.T) {
 
 	r.must(r.restoring("west", "--backup-cell", folder, "--allow-stale")...)
 	opens(t, false, map[string]account{"the revoked one": leaked})
-	r.awaitPass()
+	r.must("check")
 	r.follow(printedRestore.FindString(r.must("check")))
 	harness.Equal(t, "the value", get(t, acme, "key"), "late")
 }
@@ -66,7 +66,7 @@ func TestRolledBackCell(t *testing.T) {
 	r.follow(printedRestore.FindString(said))
 	harness.Equal(t, "the value", get(t, acme, "key"), "late")
 	r.follow(regexp.MustCompile(`tenurectl tenant labels gone .*backup-`).FindString(said))
-	r.awaitPass()
+	r.must("check")
 	has(t, harness.Metrics(t, metrics), silent)
 }
 
