@@ -75,7 +75,7 @@ t: rocksdb needs-nextest $(if $(filter tests,$(P)),programs)
 
 ## Runs every suite at small counts, with real kube-apiservers.
 test: programs tools
-	$(MAKE) -o programs -o tools test-rust test-go
+	$(MAKE) -o programs -o tools test-alerts test-rust test-go
 
 # RELEASED is 0.1.0, the oldest version that the tests of upgrades and mixed cells begin with.
 # LAST_RELEASE is 0.4.0, from which the upgrades under load run once more.

@@ -1,7 +1,7 @@
 # Checks what the machine must have, and installs what is missing.
 
 .PHONY: needs needs-arm64 needs-skopeo needs-linters needs-nextest needs-deny needs-semver-checks \
-  needs-container needs-go needs-fuzz needs-mdbook needs-haproxy needs-postgres
+  needs-container needs-go needs-fuzz needs-mdbook needs-haproxy needs-postgres needs-promtool
 
 # Installs what the build needs beside Rust: a C++ compiler for RocksDB, libclang for its bindings,
 # the system's OpenSSL, and Perl to compile that of the optimized programs.
@@ -28,6 +28,10 @@ needs-haproxy:
 # Debian's package starts a server, so it is not installed here.
 needs-postgres:
 	@[ -x "$$(pg_config --bindir)/postgres" ] || { echo "tenure: install PostgreSQL's server and pg_config first" >&2; exit 1; }
+
+PROMTOOL = $(abspath $(CACHE))/promtool
+needs-promtool:
+	@command -v promtool >/dev/null || [ -x $(PROMTOOL)/promtool ] || make/promtool.sh $(PROMTOOL)
 
 needs-linters:
 	@shellcheck --version >/dev/null 2>&1 && mypy --version >/dev/null 2>&1 || make/install.sh 'shellcheck mypy' 'ShellCheck python3-mypy'

@@ -260,8 +260,7 @@ bench-embedded: $(ROCKSDB)
 bench-inside: build etcd-tools
 	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/inside.sh $(KEYS)
 
-# Has Prometheus evaluate the alerts. Debian's package starts a server, so it is not installed here.
+# Has Prometheus evaluate the alerts.
 .PHONY: test-alerts
-test-alerts:
-	@command -v promtool >/dev/null || { echo "tenure: install promtool first, which comes with Prometheus" >&2; exit 1; }
-	promtool test rules tests/alerts.yaml tests/mirror-alerts.yaml
+test-alerts: needs-promtool
+	PATH="$$PATH:$(PROMTOOL)" promtool test rules tests/every-alert.yaml tests/alerts.yaml tests/mirror-alerts.yaml

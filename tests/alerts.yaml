@@ -108,9 +108,9 @@ tests:
       - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
         eval_time: 19m
         exp_samples: []
-      - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
         eval_time: 35m
-        exp_samples: [{labels: '{}', value: 1}]
+        exp_samples: [{labels: '{alertname="TenureFleetNearlyFull"}', value: 1}]
       - expr: count(ALERTS{alertstate="firing",alertname="TenureFleetNearlyFull"})
         eval_time: 45m
         exp_samples: []
@@ -129,3 +129,22 @@ tests:
         eval_time: 55h
         exp_samples:
           - {labels: '{instance="m1"}', value: 1}
+  - name: an operator works, then fails, and then is gone
+    interval: 1m
+    input_series:
+      - series: tenure_operator_is_leader
+        values: 1+0x140 stale
+      - series: tenure_operator_reconciles_total{kind="Cell",result="OK"}
+        values: 0+1x70
+      - series: tenure_operator_reconciles_total{kind="Cell",result="Unreachable"}
+        values: 0+0x70 1+1x69 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 140m
+        exp_samples: [{labels: '{alertname="TenureOperatorFails"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 155m
+        exp_samples: [{labels: '{alertname="TenureOperatorDown"}', value: 1}]

@@ -1,5 +1,7 @@
 # The rules apply to jobs with "tenure" in their name. If the job is called "tenure-etcd", etcd's
 # own alert rules apply too: docs/operations/alerts.md, "With etcd's mixin".
+#
+# The annotation `finding` of a critical alert is the kind under which `tenurectl check` reports it.
 groups:
   - name: tenure-cell
     rules:
@@ -8,6 +10,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
+          finding: member
           summary: Member {{ $labels.instance }} is not scraped.
           description: Read its log. The cell works with two of three members, and stops if it loses another. Operations, "Replace a member".
       - alert: TenureMemberStalled
@@ -15,6 +18,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          finding: member
           summary: Member {{ $labels.instance }} runs, but makes no progress.
           description: tenurectl cell status says what it fails at. The cell stops if it loses another member. Operations, "Slow disks and unreliable networks".
       - alert: TenureClockOff
@@ -29,6 +33,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          finding: majority
           summary: Member {{ $labels.instance }} knows no leader.
           description: It serves no writes and no linearizable reads. Check that the other members are up and can be reached. Operations, "When the majority is gone".
       - alert: TenureManyLeaderChanges
@@ -90,6 +95,7 @@ groups:
         expr: max without (instance, pod) (tenure_data_differences{job=~".*tenure.*"}) > 0
         labels: {severity: critical}
         annotations:
+          finding: differs
           summary: A member has other data than the others.
           description: tenurectl check names it. Operations, "When members differ".
       - alert: TenureBackupBehind
@@ -97,6 +103,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
+          finding: backup
           summary: Writes of the last {{ $value }} s are not in the backup.
           description: tenurectl backup status says why. Operations, "Continuous backup".
       - alert: TenureBackupFails
@@ -126,6 +133,7 @@ groups:
         expr: max without (instance, pod) (tenure_backup_ahead_timestamp_seconds{job=~".*tenure.*"}) > 0
         labels: {severity: critical}
         annotations:
+          finding: behind
           summary: The cell has gone back in time, and its backup has later writes, until {{ $value | humanizeTimestamp }}.
           description: tenurectl check names the tenants, and the command that restores each. Operations, "Continuous backup".
       - alert: TenurePeerNotReached
@@ -152,6 +160,7 @@ groups:
         expr: tenure_disk_full{job=~".*tenure.*"} == 1
         labels: {severity: critical}
         annotations:
+          finding: disk
           summary: The disk of {{ $labels.instance }} is full; it refuses writes.
           description: Free what tenure_disk_missing_bytes says, by deleting, moving or compacting tenants. No restart is needed. Operations, "When the disk is full".
       - alert: TenureDiskAlmostFull
@@ -185,6 +194,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          finding: certificate
           summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} expires within 7 days, or cannot be read.
           description: After that, clients or members can no longer connect. Operations, "Certificates".
   - name: tenure-clients
@@ -201,6 +211,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
+          finding: certificate
           summary: A client of tenant {{ $labels.tenant }} is connected with a certificate that expires within 7 days, or has expired.
           description: After that, the next restart of the members shuts the client out. Operations, "Certificates".
       - alert: TenureClientsRefused
@@ -209,6 +220,7 @@ groups:
         for: 6m
         labels: {severity: critical}
         annotations:
+          finding: refused
           summary: Clients of tenant {{ $labels.tenant }} are refused ({{ $labels.cause }}).
           description: tenurectl tenant clients names them. Operations, "Certificates".
       - alert: TenureClientsLost
@@ -217,6 +229,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          finding: deserted
           summary: Tenant {{ $labels.tenant }} has lost all its clients.
           description: See that they run and reach the members. tenurectl check says how to declare a tenant idle. Operations, "Check the health of a cell".
       - alert: TenureConnectionsAlmostUsedUp
@@ -261,18 +274,21 @@ groups:
         expr: max without (instance, pod) (tenure_tenant_stopped{job=~".*tenure.*"}) > 0
         labels: {severity: critical}
         annotations:
+          finding: stopped
           summary: The cell has stopped tenant {{ $labels.tenant }}, because the tenant has met a bug of Tenure.
           description: The other tenants are served. tenurectl check names the request. Operations, "A tenant is stopped".
       - alert: TenureTenantMissesWrites
         expr: max without (instance, pod) (tenure_tenant_missing_writes{job=~".*tenure.*"}) > 0
         labels: {severity: critical}
         annotations:
+          finding: missing
           summary: "Stopped tenant {{ $labels.tenant }} lacks up to {{ $value }} acknowledged writes. Who has them: {{ $labels.holder }}."
           description: tenurectl check prints the restore that returns them. Operations, "A tenant is stopped".
       - alert: TenureTenantAlarm
         expr: max without (instance, pod) (tenure_tenant_alarms{job=~".*tenure.*"}) > 0
         labels: {severity: critical}
         annotations:
+          finding: alarm
           summary: Tenant {{ $labels.tenant }} has the alarm {{ $labels.alarm }}.
           description: With NOSPACE its writes are refused; compact, then run etcdctl alarm disarm as that tenant. With CORRUPT compare the hashes of the members first.
       - alert: TenureTenantCallsFail
@@ -293,7 +309,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: One in a hundred calls of tenant {{ $labels.tenant }} takes {{ $value }} s or more.
-          description: It reads large lists, a limit makes it wait (tenure_tenant_throttled_total), or a member is slow. tenurectl top shows which tenants are busy.
+          description: tenurectl top {{ $labels.tenant }} says why. Operations, "A tenant is slow".
+      - alert: TenureTenantWatchLags
+        expr: max without (instance, pod) (tenure_tenant_watch_lag_seconds{job=~".*tenure.*"}) >= 10
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A watch of tenant {{ $labels.tenant }} lags by {{ $value | humanizeDuration }}.
+          description: Its client acts on old data. tenurectl top {{ $labels.tenant }} says why. Operations, "A tenant is slow".
+      - alert: TenureTenantListNearlyTooLarge
+        expr: max without (instance, pod) (tenure_tenant_large_list_ratio{job=~".*tenure.*"}) >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: A list of tenant {{ $labels.tenant }} without a limit takes {{ $value | humanizePercentage }} of the largest response.
+          description: A larger one is refused. tenurectl check names the keys. Operations, "A tenant is slow".
       - alert: TenureTenantThrottled
         expr: sum without (instance, pod) (rate(tenure_tenant_throttled_total{job=~".*tenure.*"}[10m])) > 1
         for: 30m

@@ -181,6 +181,45 @@ fn alerts_are_about_tenure_and_fire_once() {
     }
 }
 
+/// Returns the text of each rule of a file, which begins with the alert's name.
+fn rules(file: &str) -> Vec<String> {
+    deploy(file).split("- alert: ").skip(1).map(str::to_string).collect()
+}
+
+// Otherwise a pager rings while `check` is green.
+#[test]
+fn each_critical_alert_has_a_finding_of_check() {
+    let folder = std::fs::read_dir("../provisioner/src/fleet/check").unwrap();
+    let sources = folder.filter_map(|entry| std::fs::read_to_string(entry.unwrap().path()).ok());
+    let code: String = sources.map(|text| text.split("#[cfg(test)]").next().unwrap().to_string()).collect();
+    let manual = deploy("../docs/reference/cells.md");
+    let (_, findings) = manual.split_once("### Findings of check").unwrap();
+    let kinds: String = findings.lines().filter_map(|line| line.split('|').nth(1)).collect();
+
+    for rule in rules("prometheus/alerts.yaml").iter().filter(|rule| rule.contains("severity: critical")) {
+        let kind = rule.lines().find_map(|line| line.trim().strip_prefix("finding: "));
+        let kind = kind.unwrap_or_else(|| panic!("the annotation `finding` is missing in {rule}"));
+        assert!(code.contains(&format!("{kind:?}")), "check has no finding {kind}");
+        assert!(kinds.contains(&format!("`{kind}`")), "the manual has no finding {kind}");
+    }
+}
+
+// `make test-alerts` evaluates the cases.
+#[test]
+fn each_alert_fires_in_a_case_for_promtool() {
+    for (file, cases) in [
+        ("prometheus/alerts.yaml", "every-alert.yaml"),
+        ("prometheus/operator-alerts.yaml", "alerts.yaml"),
+        ("prometheus/mirror-alerts.yaml", "mirror-alerts.yaml"),
+    ] {
+        let text = std::fs::read_to_string(cases).unwrap();
+        for rule in rules(file) {
+            let name = rule.lines().next().unwrap();
+            assert!(text.contains(&format!("{{labels: '{{alertname={name:?}")), "tests/{cases} has no case for {name}");
+        }
+    }
+}
+
 /// Parses flags that must all be known and must all have an effect.
 fn parsed(arguments: Vec<String>, environment: Vec<(String, String)>) -> Flags {
     let Ok(Parsed::Run(flags)) = parse(arguments.clone(), environment.clone()).inspect_err(|error| panic!("{error}"))
