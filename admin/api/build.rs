@@ -27,6 +27,7 @@ const LATER_METHODS: &[&str] = &[
     "list_all_tenants",
     "list_many_credentials",
     "get_waits",
+    "get_member_problems",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated

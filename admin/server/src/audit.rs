@@ -481,6 +481,7 @@ requests! {
     GetCellRequest,
     GetCellStatusRequest,
     GetCellProblemRequest,
+    GetMemberProblemsRequest,
     GetClusterVersionRequest,
     FinalizeCellRequest,
     DowngradeCellRequest => |request, words| {
@@ -553,6 +554,7 @@ responses! {
     AdoptCellResponse,
     GetHighestLimitsResponse,
     GetCellProblemResponse,
+    GetMemberProblemsResponse,
     HashTenantResponse,
     MatchRestoreResponse,
     ReadKeyResponse,

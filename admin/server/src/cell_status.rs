@@ -94,8 +94,7 @@ impl AdminCalls {
 
     /// Returns the kind of the problem that [`AdminCalls::cell_status`] puts into words.
     pub(super) async fn cell_problem(&self) -> api::GetCellProblemResponse {
-        let health = self.cell.cell_health().await;
-        let problem = match health.majority {
+        let problem = match self.cell.cell_health().await.majority {
             Majority::Lost { .. } => api::CellProblem::MajorityLost,
             Majority::NotBegun => api::CellProblem::NotBegun,
             Majority::Answers if self.awaits_backup().is_some() => api::CellProblem::AwaitsBackup,
@@ -107,8 +106,12 @@ impl AdminCalls {
             problem: problem.into(),
             created_at_ms: default.as_ref().map(|default| default.profile().created_at_ms),
             default_id: default.map_or(0, |default| default.id().0),
-            members: health.notes.into_iter().map(|notes| self.problems_of(notes)).collect(),
         }
+    }
+
+    pub(super) async fn member_problems(&self) -> api::GetMemberProblemsResponse {
+        let notes = self.cell.cell_health().await.notes;
+        api::GetMemberProblemsResponse { members: notes.into_iter().map(|notes| self.problems_of(notes)).collect() }
     }
 
     fn problems_of(&self, notes: MemberNotes) -> api::MemberProblems {

@@ -286,6 +286,7 @@ calls! {
     Full downgrade_cell,
     Full skip_command,
     ReadOnly get_cell_problem,
+    ReadOnly get_member_problems,
     {
         type ReadHistoryStream = Messages<api::ReadHistoryResponse>;
         type ListChangesStream = Messages<api::ChangesResponse>;
@@ -410,6 +411,13 @@ calls! {
             request: Request<api::GetCellProblemRequest>,
         ) -> Result<Response<api::GetCellProblemResponse>, Status> {
             audited(request, async |_| Ok(self.0.cell_problem().await)).await
+        }
+
+        async fn get_member_problems(
+            &self,
+            request: Request<api::GetMemberProblemsRequest>,
+        ) -> Result<Response<api::GetMemberProblemsResponse>, Status> {
+            audited(request, async |_| Ok(self.0.member_problems().await)).await
         }
 
         async fn downgrade_cell(

@@ -42,7 +42,7 @@ pub enum DiskRoom {
     Enough,
     /// A disk is full, or nearly so.
     Little,
-    /// Every member that answers refuses writes.
+    /// Most members refuse writes, and so the others do too.
     None,
 }
 
@@ -56,7 +56,7 @@ impl MemberProblems {
     /// # Errors
     /// The refusal of the call.
     pub async fn ask(member: &mut AdminClient<Channel>) -> Result<Self, Status> {
-        match member.get_cell_problem(api::GetCellProblemRequest {}).await {
+        match member.get_member_problems(api::GetMemberProblemsRequest {}).await {
             Ok(answer) => Ok(MemberProblems(answer.into_inner().members)),
             Err(refusal) if is_of_older_member(&refusal) => Ok(MemberProblems::default()),
             Err(refusal) => Err(refusal),
@@ -76,7 +76,7 @@ impl MemberProblems {
         let count = |meaning| self.all().filter(|(_, problem)| meaning == Meaning::of(problem)).count();
         match (count(Meaning::RefusesWrites), count(Meaning::NearlyFull)) {
             (0, 0) => DiskRoom::Enough,
-            (refusing, _) if refusing == self.0.len() => DiskRoom::None,
+            (refusing, _) if 2 * refusing > self.0.len() => DiskRoom::None,
             _ => DiskRoom::Little,
         }
     }
@@ -121,12 +121,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_has_no_room_only_if_every_member_refuses_writes() {
+    fn a_cell_has_no_room_only_if_most_members_refuse_writes() {
         for (members, wanted) in [
             (&[][..], DiskRoom::Enough),
             (&["", "no_leader", ""], DiskRoom::Enough),
             (&["", "disk_nearly_full", ""], DiskRoom::Little),
             (&["disk_full", "", ""], DiskRoom::Little),
+            (&["disk_full", "disk_full", ""], DiskRoom::None),
             (&["disk_full", "disk_full stalled", "other_disks_full"], DiskRoom::None),
         ] {
             assert_eq!(MemberProblems::of_kinds(members).disk_room(), wanted, "{members:?}");

@@ -287,6 +287,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("ShredInFolders", &shred_more, "hooli", r#"uid="4a" folder="f""#, "FailedPrecondition"),
         case("RestoreStay", &stay, "hooli", "at_seconds=7 id=9 stay_id=3", "InvalidArgument"),
         case("ListFolders", &api::ListFoldersRequest::default(), "", "", "FailedPrecondition"),
+        case("GetMemberProblems", &api::GetMemberProblemsRequest {}, "", "", "OK"),
         case("GetWaits", &api::GetWaitsRequest::default(), "", "", "OK"),
         case("GetMember", &api::GetMemberRequest {}, "", "", "OK"),
         case("ListClients", &api::ListClientsRequest { tenant: s("hooli") }, "hooli", "", "OK"),

@@ -26,9 +26,10 @@ enum Again {
 }
 
 /// Methods that return a stream, or need clients, a backup or a bug. tests/ has them.
-const ELSEWHERE: [&str; 24] = [
+const ELSEWHERE: [&str; 25] = [
     "GetBackup",
     "GetMember",
+    "GetMemberProblems",
     "GetMemberReport",
     "GetSignedFrom",
     "GetHighestLimits",
