@@ -84,8 +84,10 @@ async fn report_members(
     status: &mut CellObjectStatus,
     problems: &MemberProblems,
 ) {
-    let reason_of = |(_, problem)| match Meaning::of(problem) {
+    let reason_of = |(member, problem): (&api::MemberProblems, _)| match Meaning::of(problem) {
         Meaning::RefusesWrites => Some((0, "DiskFull")),
+        // A routine replacement ends without help.
+        Meaning::Stalled if member.copy.is_some() => None,
         Meaning::Stalled | Meaning::Unknown => Some((1, "MemberStalled")),
         Meaning::NearlyFull => Some((2, "DiskNearlyFull")),
         Meaning::Passing => None,

@@ -23,6 +23,7 @@ use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, cell_status, empty_if_unknown};
 use crate::fleet::hosted::{Loss, STOPPED_LABEL, stopped_because};
 use crate::fleet::lockout::is_ca;
+use crate::fleet::member_problems::MemberProblems;
 use crate::fleet::members::{Members, connections, is_without_backup};
 use crate::fleet::placement::{CellPlacement, has_left};
 use crate::fleet::residence::Residence;
@@ -157,7 +158,7 @@ impl CellReport {
         self.note("zones", what, self.command("cell status"));
     }
 
-    fn look_at_members(&mut self) {
+    fn look_at_members(&mut self, problems: &MemberProblems) {
         let voters = self.status.members.iter().filter(|of| !of.is_learner).count();
         for member in self.status.members.clone() {
             if let Some(health) = member.health.filter(|health| !health.is_up) {
@@ -168,8 +169,10 @@ impl CellReport {
                 self.add("member", what, "cell status");
             } else if member.is_learner && voters % 2 == 0 {
                 // A replacement that was left half done: with this vote one more member could fail.
+                let is_copying = problems.of(member.id).is_some_and(|of| of.copy.is_some());
+                let first = if is_copying { "wait until it has copied the cell, and then " } else { "" };
                 let what = format!(
-                    "member {:?} has no vote yet, so the cell has only {voters} voters: {}",
+                    "member {:?} has no vote yet, so the cell has only {voters} voters: {first}{}",
                     member.name,
                     CellChange::Promote(member.id).advice(&self.status)
                 );
@@ -181,7 +184,7 @@ impl CellReport {
     async fn ask(&mut self, cell: &Cell) -> Result<(), CellsError> {
         let (status, problems) = patience::status(cell).await?;
         self.status = status;
-        self.look_at_members();
+        self.look_at_members(&problems);
         self.diagnoses.extend(members::findings(&self.status, &problems, |command| self.command(command)));
         if !self.status.problem.is_empty() {
             self.add("majority", self.status.problem.clone(), "cell status");
@@ -489,7 +492,7 @@ mod tests {
             let mut report = CellReport::default();
             report.status.members = vec![Member::default(); voters];
             report.status.members.push(Member { id: 10, is_learner: true, ..Member::default() });
-            report.look_at_members();
+            report.look_at_members(&MemberProblems::default());
             assert_eq!(report.diagnoses.len(), problems);
             assert!(report.diagnoses.iter().all(|found| found.finding.what.ends_with("etcdctl member promote a")));
         }
