@@ -34,6 +34,10 @@ const EXPLAINS_MAX: f64 = 3.0;
 const FLOOD_PROCESSORS: f64 = 0.25;
 const FLOOD_BYTES_PER_SECOND: f64 = (4 << 20) as f64;
 
+/// A tenant's work in threads and in `apply` causes further work in raft, the engine and the kernel,
+/// up to so many times as much in all.
+const CPU_PER_WORK_MAX: f64 = 4.0;
+
 /// What makes a tenant slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
@@ -124,7 +128,9 @@ pub(super) fn verdict(tenant: &str, members: &[MemberWindow], voters: &[u64]) ->
         scene.divide(member, own, &mut ledger);
     }
 
-    if is_held_or_lags || verdict.has_slow_calls() {
+    // The rest went into sending responses to slow clients.
+    let is_in_store = ledger.lost() >= verdict.slow_seconds / 4.0;
+    if is_held_or_lags || (verdict.has_slow_calls() && is_in_store) {
         verdict.shares = ledger.into_shares();
     }
     verdict
@@ -162,20 +168,22 @@ impl Scene<'_> {
         let sending = (own.slow - own.queue - own.confirm - own.read - own.list - own.commit).max(0.0);
         let queue = (own.queue - own.limit).max(0.0);
         let sending = (sending - (own.limit - own.queue).max(0.0)).max(0.0);
-        // Without a list, that time is of the calls that name no phases, such as those for leases.
-        let (list, unnamed) = if own.list > 0.0 { (own.list + sending, 0.0) } else { (0.0, sending) };
+        let (list, sending) = if own.list > 0.0 { (own.list + sending, 0.0) } else { (0.0, sending) };
         ledger.add(
             (Cause::LargeList, format!("reading and sending large responses took {} at {name}", time(list))),
             list,
         );
 
         let of_processors = self.of_processors(member);
+        if let Some(blame) = of_processors.clone() {
+            ledger.add(blame, sending);
+        }
         let slow_read = (Cause::Disk, format!("small reads took {} at {name}", time(own.read)));
         ledger.add(of_processors.clone().unwrap_or(slow_read), own.read);
         let slow_request = (Cause::OwnPace, format!("its requests took {} to reach {name} whole", time(queue)));
         ledger.add(of_processors.clone().unwrap_or(slow_request), queue);
 
-        let replication = unnamed + own.confirm + (own.commit - own.pace - own.engine).max(0.0);
+        let replication = own.confirm + (own.commit - own.pace - own.engine).max(0.0);
         self.divide_replication(member, own.calls, replication, ledger);
 
         if let Some(watch) = &own.watch {
@@ -300,7 +308,9 @@ impl Scene<'_> {
         for member in self.members {
             let work: f64 = member.tenants.values().map(|of| of.work).sum();
             for (name, of) in member.tenants.iter().filter(|(_, of)| of.work > 0.0) {
-                *processors.entry(name).or_default() += of.work / work * member.cpu / member.length;
+                // A member also works for no tenant, as in engine compactions.
+                let cpu = (of.work / work * member.cpu).min(CPU_PER_WORK_MAX * of.work);
+                *processors.entry(name).or_default() += cpu / member.length;
             }
         }
 

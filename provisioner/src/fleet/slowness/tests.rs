@@ -102,6 +102,20 @@ fn a_neighbour_is_named_if_it_really_uses_the_processors_or_the_disks() {
 }
 
 #[test]
+fn a_members_own_upkeep_is_not_blamed_on_its_busiest_tenant() {
+    let found = cause(|member, acme, globex| {
+        write_slowly(acme);
+        (member.cpu, globex.work) = (2.0, 0.1);
+    });
+    assert_eq!(found, Some(Cause::OtherMembers));
+}
+
+#[test]
+fn a_client_that_receives_slowly_is_not_blamed_on_the_store() {
+    assert_eq!(cause(|_, acme, _| (acme.slow_calls, acme.slow, acme.confirm) = (50, 10.0, 0.1)), None);
+}
+
+#[test]
 fn one_slow_disk_that_no_write_waits_for_is_not_blamed() {
     let found = cause(|member, acme, _| match member.id {
         3 => member.log_write = 2.0,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tenure_provisioner::fleet::member_problems::{DiskRoom, MemberProblems};
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::fleet::slowness::{Cause, Reading, Share, Verdict};
 use tenure_provisioner::output::{self, Format, printable, shell_word};
@@ -19,10 +20,11 @@ struct Subject<'a> {
     cell: &'a str,
     /// Why members have not answered.
     silences: Vec<String>,
+    disk_room: DiskRoom,
 }
 
 pub(super) async fn run(target: &Target, format: Format, tenant: &str, interval: Duration) -> anyhow::Result<()> {
-    let (home, _) = target.tenant(tenant).await?;
+    let (mut home, _) = target.tenant(tenant).await?;
     let members = Members::of(&home.cell).await?;
 
     let before = Reading::of(&members).await?;
@@ -30,7 +32,8 @@ pub(super) async fn run(target: &Target, format: Format, tenant: &str, interval:
     let verdict = Reading::of(&members).await?.verdict_since(&before, tenant);
 
     let silences = members.unanswered.iter().map(|error| error.of_one_member()).collect();
-    let subject = Subject { tenant, cell: &home.cell.name, silences };
+    let problems = MemberProblems::ask(&mut home.client).await.map_err(|status| home.cell.call_error(status))?;
+    let subject = Subject { tenant, cell: &home.cell.name, silences, disk_room: problems.disk_room() };
     print_as(format, || text(&subject, &verdict), || data(&subject, &verdict))?;
 
     for silence in &subject.silences {
@@ -81,6 +84,7 @@ fn next_step(subject: &Subject<'_>, cause: Option<Cause>) -> (&'static str, Stri
         Some(Cause::UnreadWatch) => {
             ("See whether that client hangs or lacks CPU, and restart it.", format!("tenant clients {tenant}"))
         }
+        None if subject.disk_room == DiskRoom::None => ("Make room on the disks.", "check".to_string()),
         None => (
             "Look at the clients, and at their network. Calls that fail at once are not counted here.",
             "check".to_string(),
@@ -93,6 +97,9 @@ fn headline(subject: &Subject<'_>, verdict: &Verdict) -> String {
     let tenant = subject.tenant;
     match verdict.shares.first() {
         Some(share) => format!("{tenant:?} is slow because of {}: {}.", names(share.cause).1, share.seen),
+        None if subject.disk_room == DiskRoom::None => {
+            format!("The cell refuses the writes of {tenant:?}, because its disks are full.")
+        }
         None if !subject.silences.is_empty() => {
             format!(
                 "A member does not answer, so calls of {tenant:?} may wait there. The other members are not the cause."
@@ -101,7 +108,7 @@ fn headline(subject: &Subject<'_>, verdict: &Verdict) -> String {
         None if verdict.calls == 0 => {
             format!("No call of {tenant:?} has ended, so its clients are idle, or do not get in.")
         }
-        None => format!("The store is not the cause: it has not made {tenant:?} wait."),
+        None => format!("The store is not the cause: few calls of {tenant:?} have waited there for 50 ms."),
     }
 }
 
