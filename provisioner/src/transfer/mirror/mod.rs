@@ -21,7 +21,6 @@
 
 mod compare;
 mod error;
-mod fall_back;
 mod file;
 mod follow;
 mod leases;
@@ -29,10 +28,11 @@ mod metrics;
 mod replica;
 mod spacing;
 mod status;
+mod take_over;
 
 pub use self::error::MirrorError;
-pub use self::fall_back::FallBack;
 pub use self::file::{MirrorFile, rescue, seed};
 pub use self::follow::{Mirror, MirrorNotice};
 pub use self::metrics::serve_metrics;
 pub use self::status::MirrorStatus;
+pub use self::take_over::FallBack;
