@@ -391,7 +391,8 @@ impl LeaseTable {
         let Some(lease) = self.tenants.get_mut(&tenant).and_then(|of_tenant| of_tenant.leases.get_mut(&id)) else {
             return Attempt::Done(Renewed::Missing);
         };
-        if lease.deadline <= now {
+        // No revoke would come for a suspended tenant.
+        if lease.deadline <= now && !self.suspended.contains(&tenant) {
             return Attempt::Expired(lease.gone.get_or_insert_with(|| watch::Sender::new(())).subscribe());
         }
         lease.deadline = now.saturating_add(seconds(lease.ttl_seconds));
@@ -479,6 +480,14 @@ mod tests {
         assert_eq!(table.take_expired(at(3_500)), [(A, LeaseId(7))]);
         assert_eq!(renewed(table.renew(A, LeaseId(8), at(0))), Renewed::Missing);
         assert_eq!(renewed(table.renew(B, LeaseId(7), at(0))), Renewed::Missing, "another tenant's");
+    }
+
+    #[test]
+    fn a_lease_of_a_suspended_tenant_is_renewed_after_its_deadline() {
+        let mut table = leading();
+        table.granted(A, LeaseId(7), 2, at(0));
+        table.suspend(A);
+        assert!(matches!(table.renew(A, LeaseId(7), at(10_000)), Attempt::Done(Renewed::For { ttl_seconds: 2 })));
     }
 
     #[test]
