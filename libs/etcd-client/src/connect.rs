@@ -66,9 +66,11 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) 
 
     let tls = match scheme {
         "http" | "unix" => None,
-        "https" | "unixs" => Some(Arc::new(client_config(tls)?)),
+        "https" | "unixs" => Some(tls.clone()),
         _ => return Err(wrong()),
     };
+    // Here a file that cannot be used gets an error of its own.
+    tls.as_ref().map(client_config).transpose()?;
 
     let mut to = Endpoint::from_shared(dialer.uri()).map_err(|_| wrong())?;
     if let Some(agent) = agent {
@@ -84,8 +86,10 @@ pub(crate) async fn connect(endpoint: &str, tls: &EtcdTls, agent: Option<&str>) 
                 None => Box::new(dialer.plain().await?),
                 Some(path) => Box::new(UnixStream::connect(path).await?),
             };
-            if let Some(config) = tls {
-                stream = Box::new(dialer.tls_over(stream, config).await?);
+            if let Some(files) = tls {
+                // The channel connects again by itself, and the former certificate may be revoked.
+                let config = client_config(&files).map_err(std::io::Error::other)?;
+                stream = Box::new(dialer.tls_over(stream, Arc::new(config)).await?);
             }
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         }
