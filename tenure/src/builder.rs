@@ -82,7 +82,8 @@ impl Builder {
     /// They have every setting, also those for which this builder has no method.
     ///
     /// The defaults are the server's too, so without `--listen-client-urls` the member serves
-    /// `http://localhost:2379`. The variables `ETCD_*` and the flags for logging are ignored.
+    /// `http://localhost:2379`. The variables `ETCD_*` and the flags for logging are ignored. The
+    /// [cluster version](Tenure::cluster_version) is always held.
     pub fn from_flags(flags: impl IntoIterator<Item = impl Into<String>>) -> Result<Builder> {
         let parsed = parse(flags.into_iter().map(Into::into), []);
         let Invocation::Run(line) = parsed.map_err(|error| Error::new(ErrorKind::Invalid, error))? else {

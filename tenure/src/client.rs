@@ -13,6 +13,7 @@ use tenure_cell::client::{
     Client as CellClient, DeleteResult, KeyValue, PutResult, RangeResult, TxnResult, WatchEvent, WatchOptions,
 };
 use tenure_cell::{Cell, Tenant};
+use tenure_etcd_shim::builder::embedded::WritePacing;
 use tenure_storage::{Compare, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, RangeRequest, TxnOp, TxnRequest};
 
 use crate::error::{Cause, Error, Result};
@@ -28,6 +29,10 @@ use crate::running::SharedMember;
 ///
 /// Any call may be cancelled by dropping its future. A cancelled write may still be applied, wholly
 /// or not at all. A call that finds no majority of the members fails after about seven seconds.
+///
+/// Writes wait for their turn when there are very many, and a tenant that floods the store is slowed
+/// while others work. A write that gets no turn in seven seconds fails with
+/// [`Unavailable`](crate::ErrorKind::Unavailable).
 ///
 /// A client follows its tenant through a restore. Its watchers, leases and leaders do not: they
 /// fail with [`Compacted`](crate::ErrorKind::Compacted).
@@ -48,7 +53,31 @@ impl Client {
         self.member.call(|cell| async move { tenant.ask(&cell, request).await }).await
     }
 
-    /// Does the same through the cell's client.
+    /// Does the same for a request that may write. It waits for its turn, as a network client's does.
+    pub(crate) async fn on_paced_tenant<T, F>(&self, request: impl Fn(Tenant) -> F + Send + Sync + 'static) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let followed = self.tenant.clone();
+        let write = |cell: Cell, pacing: WritePacing| async move {
+            followed.ask(&cell, |tenant| request(pacing.paced(&cell, &tenant))).await
+        };
+        self.member.call_with_parts(|parts| write(parts.cell.clone(), parts.services.write_pacing())).await
+    }
+
+    /// Makes a write through the cell's client.
+    async fn write<R, T, E, F>(&self, request: R, send: fn(CellClient, R) -> F) -> Result<T>
+    where
+        R: Clone + Send + Sync + 'static,
+        T: Send + 'static,
+        E: Cause,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        self.on_paced_tenant(move |tenant| send(CellClient::new(tenant), request.clone()).map_err(Error::of)).await
+    }
+
+    /// Makes any other request through the cell's client.
     async fn ask<R, T, E, F>(&self, request: R, send: fn(CellClient, R) -> F) -> Result<T>
     where
         R: Clone + Send + 'static,
@@ -92,7 +121,7 @@ impl Client {
 
     /// Writes a key with a lease or other options.
     pub async fn put_with(&self, put: PutRequest) -> Result<PutResult> {
-        self.ask(put, |client, put| async move { client.put_with(put).await }).await
+        self.write(put, |client, put| async move { client.put_with(put).await }).await
     }
 
     /// Writes a key unless it exists, and returns whether it wrote.
@@ -109,14 +138,14 @@ impl Client {
     /// Deletes a [`KeyRange`], or a [`DeleteRangeRequest`] with options, in one revision. A range
     /// of more than 250,000 keys is [`Invalid`](crate::ErrorKind::Invalid).
     pub async fn delete_range(&self, range: impl Into<DeleteRangeRequest>) -> Result<DeleteResult> {
-        self.ask(range.into(), |client, range| async move { client.delete(range).await }).await
+        self.write(range.into(), |client, range| async move { client.delete(range).await }).await
     }
 
     /// Checks the conditions of a transaction and runs one of its two lists, in one revision. A
     /// list may put a key only once, and may not delete a key that it puts. A transaction without
     /// a put or a delete is a read, and writes nothing.
     pub async fn txn(&self, txn: TxnRequest) -> Result<TxnResult> {
-        self.ask(txn, |client, txn| async move { client.txn(txn).await }).await
+        self.write(txn, |client, txn| async move { client.txn(txn).await }).await
     }
 
     /// Watches a [`KeyRange`] from now on, or as [`WatchOptions`] say.
@@ -161,7 +190,8 @@ impl Client {
 
     /// Renews a lease now and after each third of its TTL, until the future is dropped. It returns
     /// only when the lease is lost, or may be because no renewal was confirmed for a whole TTL.
-    /// Run it in `select!` beside the work that needs the lease.
+    /// Run it in `select!` beside the work that needs the lease. A [`Session`](crate::Session)
+    /// needs no such loop.
     ///
     /// A restore of the tenant ends it at once. A member that is cut off misses the restore, so its
     /// holder goes on for up to one TTL, although another program may take the lock meanwhile.

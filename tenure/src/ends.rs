@@ -9,7 +9,7 @@ use tenure_cell::data_dir::DataDirError;
 use tenure_cell::error::CellError;
 use tenure_cell::{BootstrapError, OpenError};
 use tenure_etcd_shim::builder::StartError;
-use tenure_storage::{FaultCause, FaultKind};
+use tenure_storage::{FaultCause, FaultKind, Rules};
 
 use crate::error::{Cause, End, Error, ErrorKind};
 
@@ -21,8 +21,16 @@ pub(crate) fn of_fault(cause: &FaultCause, is_marked: bool) -> Error {
     if is_marked || cause.kind.is_damage() || cause.kind == FaultKind::Outdated {
         return damaged(cause);
     }
-    let end = if cause.kind == FaultKind::LaterRelease { End::Refused } else { End::Fault };
-    Error::ended(end, &*cause.text)
+    if cause.kind == FaultKind::LaterRelease {
+        return too_new(&cause.text);
+    }
+    Error::ended(End::Fault, &*cause.text)
+}
+
+fn too_new(cause: impl std::fmt::Display) -> Error {
+    let advice = "A later release has raised the store's cluster version. To go back, run that release once more, and \
+                  call Tenure::lower_cluster_version";
+    Error::ended(End::Refused, format!("{cause}. {advice} with {}", Rules::NEWEST.number()))
 }
 
 pub(crate) fn damaged(cause: impl std::fmt::Display) -> Error {
@@ -47,7 +55,7 @@ fn of_open(error: OpenError) -> Error {
         DataDir(error) => of_directory(error),
         Bootstrap(error) => of_bootstrap(error),
         OtherCluster(_) => Error::ended(End::Refused, format!("{error}: correct the directory or the members' URLs")),
-        State(ref fault) if fault.kind() == FaultKind::LaterRelease => Error::ended(End::Refused, error),
+        State(ref fault) if fault.kind() == FaultKind::LaterRelease => too_new(error),
         Raft(_) if error.is_misfit() => Error::ended(End::Refused, error),
         Tenant(ref cause) => refused_or_failed(cause.kind(), error),
         SetUp(ref cause @ CellError::Membership(_)) => refused_or_failed(cause.kind(), error),

@@ -176,7 +176,8 @@
 //!
 //! | to | see | example |
 //! |---|---|---|
-//! | hold a key while your program lives | [`Client::keep_alive`] | `one_member` |
+//! | hold a key while your program lives | [`Client::session`], [`Client::keep_alive`] | `one_member` |
+//! | upgrade this crate, and roll back | [`Tenure::cluster_version`] | |
 //! | survive the loss of a machine | [`Builder::cluster`] | `three_members` |
 //! | read while most machines are down | [`Builder::open_without_majority`] | |
 //! | grow and shrink a cell | [`Builder::join`], [`Tenure::leave`] | `managed_kubernetes` |
@@ -196,6 +197,7 @@
 mod builder;
 mod candidates;
 mod client;
+mod cluster_version;
 mod election;
 mod ends;
 mod error;
@@ -222,6 +224,7 @@ pub use tenure_storage::{Compare, EventKind, KeyRange, LeaseId, PutRequest, TxnO
 
 pub use crate::builder::Builder;
 pub use crate::client::{Client, Watcher};
+pub use crate::cluster_version::ClusterVersion;
 pub use crate::election::Leader;
 pub use crate::error::{End, Error, ErrorKind, Result};
 pub use crate::members::{Member, MemberId, Status};

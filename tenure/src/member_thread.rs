@@ -24,6 +24,7 @@ use tenure_storage::RocksEngine;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
+use crate::cluster_version::say_if_held;
 use crate::ends;
 use crate::error::{End, Error, ErrorKind, Result};
 use crate::majority::await_own_copy;
@@ -54,7 +55,6 @@ static HOST_EXITS: AtomicBool = AtomicBool::new(false);
 /// What calls work with.
 pub(crate) struct Parts {
     pub(crate) cell: Cell,
-    #[cfg_attr(not(feature = "hosting"), expect(dead_code))]
     pub(crate) services: InProcess,
     runtime: Handle,
 }
@@ -135,6 +135,7 @@ impl MemberThread {
             Err(error) => return self.end_with(no_threads(error)),
         };
         runtime.block_on(async {
+            let founds_cell = settings.founds_cell();
             let opened = SetOnce::new();
             let say_why = || {
                 if let Some(why) = opened.get().map(|services: &InProcess| waits::of_start(services.cell())) {
@@ -149,7 +150,12 @@ impl MemberThread {
             };
             match started {
                 Ok(member) => {
-                    self.publish(opened.wait().await);
+                    let services = opened.wait().await;
+                    say_if_held(services.cell());
+                    if founds_cell {
+                        tenure_tasks::spawn("other-backups", warn_of_other_backups(services.clone()));
+                    }
+                    self.publish(services);
                     self.serve(member).await;
                 }
                 Err(error) => self.end_start(error, opened.get().map(InProcess::cell)),
@@ -304,6 +310,19 @@ async fn start(settings: &Embedded, opened: &SetOnce<InProcess>) -> Result<tenur
         member.cell().expect_timeline().await;
     }
     Ok(member)
+}
+
+/// A store whose directory is lost starts empty, and looks healthy.
+async fn warn_of_other_backups(services: InProcess) {
+    // The backup's own task reports a store that does not answer.
+    let folders = services.other_backup_folders().await.unwrap_or_default();
+    if !folders.is_empty() {
+        tracing::warn!(
+            ?folders,
+            "this store is new and empty, but its backup's location has the backup of another one: if this store \
+             replaces a lost one, call Tenure::restore_cell before the first write"
+        );
+    }
 }
 
 fn no_threads(error: std::io::Error) -> Error {

@@ -181,6 +181,11 @@ impl TenantUse {
         TenantId(self.tenant_number)
     }
 
+    /// Notes whether an administrator has exempted the tenant from the pace.
+    pub(crate) fn follow_exemption(&self, profile: &Profile) {
+        self.pace.follow(profile);
+    }
+
     /// Admits one request, if need be after a wait. It counts as open until the returned value is
     /// dropped.
     ///

@@ -81,6 +81,8 @@ impl Tenant {
     /// Returns the same tenant for one of its connections. Its reads and writes are
     /// paced. Those of the archive and of copies are not.
     pub fn charged_to(&self, used: Arc<TenantUse>) -> Tenant {
+        used.follow_exemption(&self.profile());
+
         let parts = Arc::clone(&self.0.parts);
         let cell = Arc::clone(&self.0.cell);
         Tenant(Arc::new(Bound { parts, used: Some(used), cell }), self.1.clone())

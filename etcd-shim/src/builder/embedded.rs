@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use futures::future::BoxFuture;
 use tenure_admin::issuer::IssuerFiles;
-use tenure_archive::{Archive, Keep};
+use tenure_archive::{Archive, ArchiveError, BackupPlace, Keep};
 use tenure_cell::data_dir::DataDir;
 use tenure_cell::urls::is_unspecified;
-use tenure_cell::{Cell, DEFAULT_TENANT, StartOptions, now_ms};
+use tenure_cell::{Cell, ClusterState, DEFAULT_TENANT, StartOptions, Tenant, now_ms};
 use tenure_x509::memory::MemoryFiles;
 use tenure_x509::sign::{Bearer, Certified, SKEW_SECONDS, SignError};
 use tokio::io::DuplexStream;
@@ -18,6 +18,7 @@ use super::assembly::{StartError, host_of};
 use super::running::Tenure;
 use super::settings::Builder;
 use crate::metrics;
+use crate::metrics::rpc::RpcMetrics;
 use crate::net::connection::of_host;
 use crate::net::terms::ListenerServices;
 use crate::tls::files::{PeerTlsFiles, TlsFiles};
@@ -61,12 +62,20 @@ impl Embedded {
             }
         }
 
+        // A host is rolled back without a thought of its store, so only its own call raises this.
+        builder.hold_cluster_version = true;
+
         let options = StartOptions { is_embedded: true, ..options };
         Embedded { builder, options, data_dir, backup: None, certificates: MemoryFiles::default() }
     }
 
     pub fn has_listeners(&self) -> bool {
         !self.builder.listen.is_empty()
+    }
+
+    /// Returns whether the start will make a new cell, which has no data.
+    pub fn founds_cell(&self) -> bool {
+        self.is_first_start() && self.builder.cell.cluster_state == ClusterState::New
     }
 
     fn is_first_start(&self) -> bool {
@@ -192,9 +201,39 @@ impl InProcess {
         of_client
     }
 
+    pub fn write_pacing(&self) -> WritePacing {
+        WritePacing(self.services.http.metrics.rpc.clone())
+    }
+
+    /// Returns the store of the backup, if the member keeps one.
+    pub fn backup_place(&self) -> Option<BackupPlace> {
+        let archiving = self.services.http.metrics.archiving.get()?;
+        Some(archiving.backup().as_ref().clone())
+    }
+
+    /// Returns the folders that other cells have written in that store.
+    pub async fn other_backup_folders(&self) -> Result<Vec<String>, ArchiveError> {
+        let Some(archiving) = self.services.http.metrics.archiving.get() else { return Ok(Vec::new()) };
+        let own = archiving.backup();
+        let mut folders = own.as_ref().folder_names().await?;
+        folders.retain(|folder| folder != own.name());
+        Ok(folders)
+    }
+
     /// Returns the page `/metrics`, as an operator gets it.
     pub fn metrics(&self) -> String {
         let http = &self.services.http;
         metrics::render(&http.cell, http.cell.tenant(DEFAULT_TENANT).as_ref(), &http.metrics)
+    }
+}
+
+/// Lets the host's writes share the turns and the pace of their tenant's network clients.
+#[derive(Clone)]
+pub struct WritePacing(RpcMetrics);
+
+impl WritePacing {
+    /// Returns the same tenant, with writes that wait for their turn. No rate limit applies.
+    pub fn paced(&self, cell: &Cell, tenant: &Tenant) -> Tenant {
+        tenant.charged_to(self.0.connected(cell, tenant.id()))
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::v1 as api;
-use tenure_archive::{ArchiveError, StoredBackup, Until, batches};
+use tenure_archive::{ArchiveError, BackupPlace, StoredBackup, Until, batches};
 use tenure_storage::CellRecord;
 
 use super::backup::{BackupReader, CellClock, is_same};
@@ -18,7 +18,9 @@ use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::restore::{Comeback, from_backup};
 use super::writer::{NewTenant, is_empty};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::life::{CellPlan, CellWish, Evidence, Guards, LifeError, RestoreStep, Witnesses, plan_cell};
+use crate::fleet::life::{
+    CellPlan, CellWish, Evidence, Guards, LifeError, RestoreStep, Witnesses, choose_folder, plan_cell,
+};
 use crate::fleet::{CellClient, Residence, retry};
 
 /// Tenants that are restored at the same time.
@@ -60,6 +62,27 @@ pub async fn whole_cell(
     let wish = CellWish { at_seconds: how.at_seconds, allows_stale: false };
     let plan = plan(&evidence, &cell.cell.name, backup, wish, progress).await?;
     carry_out(cell, backup, plan, how, progress).await
+}
+
+/// Internal. Restores the one lost cell of a store, for a caller who knows no other cells. Returns
+/// `None` if the store has none.
+#[doc(hidden)]
+pub async fn only_lost_cell(
+    cell: &CellClient,
+    store: BackupPlace,
+    progress: &dyn Progress,
+) -> Result<Option<Rebuilt>, TransferError> {
+    let name = &cell.cell.name;
+    let witnesses = Witnesses { cells: vec![cell.clone()], store: Some(store.clone()) };
+    let evidence = witnesses.ask::<TransferError>(None).await?;
+
+    let in_store = store.folder_names().await?;
+    let Some(folder) = choose_folder(&evidence, &in_store, evidence.cell(name))? else { return Ok(None) };
+    let backup = StoredBackup::open(&store, &folder.name).await?;
+
+    let plan = plan(&evidence, name, &backup, CellWish::default(), progress).await?;
+    witnesses.require_rest::<TransferError>(&evidence, &plan.folders()).await?;
+    carry_out(cell, &backup, plan, Rebuild::default(), progress).await.map(Some)
 }
 
 /// Decides what a restore into this cell does, and tells what the administrator should know first.

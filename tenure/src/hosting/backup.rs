@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenure_admin_api::v1::{GetBackupRequest, GetBackupResponse};
+use tenure_cell::DEFAULT_TENANT;
 use tenure_cell::archive::BackupSettings;
 use tenure_provisioner::fleet::{AdminRefusal, CellClient};
 use tenure_provisioner::transfer::backup::{BackupReader, Until};
@@ -20,6 +21,8 @@ use crate::store::Tenure;
 /// How long a restore waits until the backup has a recent moment, and how often it looks.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(30);
 const BACKUP_LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+pub(super) const NO_BACKUP: &str = "this cell keeps no backup: see Builder::backup";
 
 /// Where a cell keeps its encrypted backup, which is at most ten seconds behind.
 ///
@@ -123,7 +126,8 @@ impl Tenure {
     /// **Stop the tenant's kube-controller-manager and operators meanwhile.** They remember what
     /// was deleted, and would delete restored objects again.
     ///
-    /// A deleted tenant comes back from the backup too, and needs new credentials.
+    /// A deleted tenant comes back from the backup too, and needs new credentials. For a store
+    /// whose directories are lost, call [`Tenure::restore_cell`].
     ///
     /// If the call is interrupted, the same call goes on from there, at any member. A restore to
     /// another point takes its place. A restore whose future is dropped may still finish, unless
@@ -147,6 +151,9 @@ impl Tenure {
             let new = NewTenant { name, replace: matches!(to, RestorePoint::Snapshot(_)), ..NewTenant::default() };
             match write(&cell, &new, &origin).await {
                 Err(error) if refusal_of(&error) == Some(AdminRefusal::OtherHistory) => {}
+                Err(error) if new.name == DEFAULT_TENANT && matches!(origin, Origin::Past(_)) => {
+                    return Err(of_default(failed(error)));
+                }
                 written => return written.map_err(failed),
             }
             cancel(cell.clone(), new.name.clone()).await?;
@@ -182,7 +189,7 @@ impl Tenure {
 }
 
 /// Logs the warnings that `tenurectl` would print.
-struct Logged;
+pub(super) struct Logged;
 
 impl Progress for Logged {
     fn event(&self, tenant: &str, event: ProgressEvent) {
@@ -219,9 +226,9 @@ fn is_unfinished(error: &TransferError) -> bool {
 }
 
 /// Returns an error without the advice that only fits a command line.
-fn failed(error: TransferError) -> Error {
+pub(super) fn failed(error: TransferError) -> Error {
     if refusal_of(&error) == Some(AdminRefusal::NoBackup) {
-        return Error::invalid("this cell keeps no backup: see Builder::backup");
+        return Error::invalid(NO_BACKUP);
     }
     if refusal_of(&error) == Some(AdminRefusal::OtherHistory) {
         return Error::invalid("another restore of this tenant is unfinished: Tenure::cancel_restore ends it");
@@ -243,6 +250,15 @@ fn failed(error: TransferError) -> Error {
         return Error::new(Cause::kind(&error), cause.to_string());
     }
     Error::of(error)
+}
+
+/// Every store has a `default` of its own, so a restore finds only this store's.
+fn of_default(error: Error) -> Error {
+    if error.may_pass() {
+        return error;
+    }
+    let advice = "The default of a lost store comes back with Tenure::restore_cell, or with tenurectl cell restore";
+    Error::new(error.kind(), format!("{error}. {advice}"))
 }
 
 async fn backed_up_seconds(cell: CellClient) -> Result<i64> {

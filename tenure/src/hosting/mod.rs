@@ -22,13 +22,14 @@
 //! procedures of `tenurectl` against the member's admin API, over a connection in memory. So they
 //! follow the same rules, and appear in the audit log.
 //!
-//! Left out: moves between cells, undoing single objects, and rebuilding a lost cell from its
-//! backup. `tenurectl` does those through [`Builder::admin_socket`](crate::Builder::admin_socket).
+//! Left out: moves between cells, and undoing single objects. `tenurectl` does those through
+//! [`Builder::admin_socket`](crate::Builder::admin_socket).
 
 mod admin;
 mod authority;
 mod backup;
 mod credentials;
+mod lost_cell;
 pub(crate) mod settings;
 mod tenants;
 mod unfinished;

@@ -299,3 +299,41 @@ async fn tenants_arrive_and_leave_and_a_restore_is_neither() {
     store.stop().await;
     assert_eq!(kind(next().await), ErrorKind::Stopped);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_store_comes_back_with_default() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = with_backup(&dir).await;
+    assert_eq!(kind(store.restore_cell().await), ErrorKind::Invalid);
+    for name in ["acme", "default"] {
+        store.create_tenant(name).await.unwrap().put("k", name).await.unwrap();
+    }
+    let moment = backed_up(&store).await;
+    store.stop().await;
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
+
+    let store = with_backup(&dir).await;
+    let refused = store.restore("default", RestorePoint::Time(moment)).await.unwrap_err();
+    assert!(refused.to_string().contains("Tenure::restore_cell"), "{refused}");
+
+    for _ in ["first", "repeated"] {
+        assert_eq!(store.restore_cell().await.unwrap(), ["acme", "default"]);
+        for name in ["acme", "default"] {
+            assert_eq!(value(&store.client(name).await.unwrap()).await, name);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_still_runs_is_not_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let running = with_backup(&dir).await;
+    running.create_tenant("acme").await.unwrap().put("k", "").await.unwrap();
+    backed_up(&running).await;
+
+    let backup = Backup::new(&format!("file://{}/backup", dir.path().display()), "5a".repeat(32));
+    let second = Tenure::builder(dir.path().join("second")).backup(backup).start().await.unwrap();
+    let refused = second.restore_cell().await.unwrap_err();
+    assert!(refused.to_string().contains("still writes"), "{refused}");
+    assert_eq!(second.tenants().await.unwrap(), ["default"]);
+}

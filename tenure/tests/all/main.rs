@@ -20,6 +20,7 @@ mod hosting;
 mod members;
 #[cfg(feature = "hosting")]
 mod model;
+mod versions;
 
 use std::time::Duration;
 
@@ -194,5 +195,21 @@ async fn a_get_beside_other_gets_has_every_write_before_it() {
             _ => _ = client.delete_range(KeyRange::prefix("")).await.unwrap(),
         }
         assert_eq!(client.get("key").await.unwrap(), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_large_writes_waits_for_its_turn() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Tenure::builder(&dir).memory(256 << 20).start().await.unwrap();
+    let acme = store.create_tenant("acme").await.unwrap();
+
+    // A refusal for want of room comes at the first poll, and one after a wait does not.
+    let value = vec![7; 100_000];
+    let mut puts = Vec::from_iter((0..400).map(|number| Box::pin(acme.put(format!("k{number}"), &value))));
+    for put in &mut puts {
+        if let Some(put) = futures::FutureExt::now_or_never(put) {
+            put.unwrap();
+        }
     }
 }
