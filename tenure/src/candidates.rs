@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use tenure_cell::Tenant;
-use tenure_cell::client::{Client as CellClient, KeyValue};
+use tenure_cell::client::{Client as CellClient, KeyValue, WatchOptions};
 use tenure_cell::queue::{LockQueue, QueueError};
 use tenure_storage::key_value::KeyValue as Stored;
 use tenure_storage::{
@@ -91,8 +91,21 @@ impl Candidates {
         Ok(own.kvs.iter().any(|kv| place.is_held_in(kv)).then_some(own.revision))
     }
 
-    pub(crate) async fn leader(&self) -> Result<Option<KeyValue>> {
-        Ok(self.find(Wanted::Oldest).await?.0)
+    /// Also returns the revision that was read.
+    pub(crate) async fn leader(&self) -> Result<(Option<KeyValue>, i64)> {
+        self.find(Wanted::Oldest).await
+    }
+
+    /// Waits until a key that may be a candidate's has changed after this revision.
+    pub(crate) async fn change_after(&self, revision: i64) -> Result<()> {
+        let changes = WatchOptions::new(KeyRange::prefix(&self.prefix)).after(revision);
+        let mut watcher = CellClient::new(self.tenant.clone()).watch(changes).map_err(Error::of)?;
+        loop {
+            let events = watcher.next().await.map_err(Error::of)?;
+            if events.iter().any(|event| names_lease(&self.prefix, &event.kv.key)) {
+                return Ok(());
+            }
+        }
     }
 
     /// Also returns the revision that was read.
@@ -130,9 +143,12 @@ fn scan(
 
 /// The key need not name its own lease, because etcd's clients can resume a lead with another one.
 fn is_candidate(prefix: &[u8], kv: &Stored<'_>) -> bool {
-    let rest = kv.key.strip_prefix(prefix).and_then(|rest| str::from_utf8(rest).ok());
-    let names_lease = rest.is_some_and(|rest| i128::from_str_radix(rest, 16).is_ok());
-    names_lease && kv.lease != LeaseId::NONE.0
+    names_lease(prefix, kv.key) && kv.lease != LeaseId::NONE.0
+}
+
+fn names_lease(prefix: &[u8], key: &[u8]) -> bool {
+    let rest = key.strip_prefix(prefix).and_then(|rest| str::from_utf8(rest).ok());
+    rest.is_some_and(|rest| i128::from_str_radix(rest, 16).is_ok())
 }
 
 fn copy_of(kv: &Stored<'_>) -> KeyValue {

@@ -1,30 +1,21 @@
 //! Elections, on the queue that etcd's clients and the server's own services use.
-//!
-//! Each attempt has a lease of its own, so revoking the lease removes all that the attempt left.
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::TryFutureExt as _;
 use tenure_cell::client::{Client as CellClient, KeyValue, OpResult, TxnResult, WatchOptions};
 use tenure_cell::{Cell, Tenant};
-use tenure_storage::{
-    Compare, CompareResult, FENCE_PREFIX, KeyRange, LeaseId, PutRequest, TenantId, TxnOp, TxnRequest,
-};
-use tokio::sync::{SetOnce, oneshot};
-use tokio::time::{Instant, sleep};
+use tenure_storage::{Compare, KeyRange, LeaseId, TenantId, TxnOp, TxnRequest};
+use tokio::sync::SetOnce;
 
 use crate::candidates::{Candidates, Place};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
-use crate::followed::Followed;
+use crate::fence::Fence;
 use crate::full::with_headroom;
-use crate::leases::Leases;
-use crate::majority::await_set_up;
-use crate::running::RETRY_PAUSE;
+use crate::keeper::{Aim, Kept};
 
 impl Client {
     /// Waits until this program leads the election `name`, however long the member is cut off.
@@ -55,32 +46,11 @@ impl Client {
     /// ```
     pub async fn campaign(&self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Result<Leader> {
         let [name, value] = [name.as_ref(), value.as_ref()].map(Bytes::copy_from_slice);
-        loop {
-            if let Some(leader) = self.stand(name.clone(), value.clone(), ttl).await? {
-                return Ok(leader);
-            }
-        }
-    }
-
-    /// Returns `None` if the lead was won and lost again before the host has looked.
-    async fn stand(&self, name: Bytes, value: Bytes, ttl: Duration) -> Result<Option<Leader>> {
-        let standing = Arc::<Standing>::default();
-        let (wanted, withdrawn) = oneshot::channel();
-        self.member.thread.enter(|parts| {
-            let leases = self.leases(parts.cell.clone());
-            let candidate = Candidate { leases, name, value, ttl, standing: Arc::clone(&standing) };
-            tenure_tasks::spawn("campaign", candidate.run(withdrawn));
-        })?;
-
-        let win = tokio::select! {
-            biased;
-            error = standing.loss(self) => return if standing.won.initialized() { Ok(None) } else { Err(error) },
-            win = standing.won.wait() => win.clone(),
-        };
-        Ok(Some(Leader { win, standing, _wanted: wanted, client: self.clone() }))
+        Kept::reach(self, Candidacy { name, value }, ttl).await.map(Leader)
     }
 
     /// Returns the key and the value of the candidate that leads the election `name`.
+    /// [`Client::leaders`] follows the election.
     ///
     /// ```
     /// # async fn run(client: tenure::Client) -> tenure::Result<()> {
@@ -93,7 +63,7 @@ impl Client {
         let name = Bytes::copy_from_slice(name.as_ref());
         self.on_tenant(move |tenant| {
             let candidates = Candidates::new(tenant, &name);
-            async move { candidates?.leader().await }
+            async move { Ok(candidates?.leader().await?.0) }
         })
         .await
     }
@@ -102,18 +72,13 @@ impl Client {
 /// The lead of an election, from [`Client::campaign`]. The member keeps it alive, even while your
 /// own task hangs. Dropping it resigns in the background.
 #[must_use = "dropping it resigns"]
-pub struct Leader {
-    win: Win,
-    standing: Arc<Standing>,
-    _wanted: oneshot::Sender<()>,
-    client: Client,
-}
+pub struct Leader(Kept<Win>);
 
 impl Leader {
     /// Waits until the lead is lost or may be, and returns why: its key was deleted, its lease was
     /// not renewed in time, the member is cut off or has ended, or the tenant was restored.
     pub async fn lost(&self) -> Error {
-        self.standing.loss(&self.client).await
+        self.0.lost().await
     }
 
     /// Runs a transaction only if this candidate still leads, and fails otherwise. Fence each of
@@ -128,10 +93,11 @@ impl Leader {
     /// # Ok(()) }
     /// ```
     pub async fn txn(&self, mut txn: TxnRequest) -> Result<TxnResult> {
-        let (leads, won_in) = (self.win.place.conditions(), self.win.tenant);
+        let (leads, won_in) = (self.0.win.place.conditions(), self.0.win.tenant);
         txn.compares.extend(leads.clone());
         txn.failure = vec![TxnOp::Txn(TxnRequest { success: txn.failure, ..TxnRequest::when(leads) })];
-        let mut done = self.client.on_tenant(move |tenant| unless_restored(tenant, won_in, txn.clone())).await?;
+        let mut done =
+            self.0.client.on_paced_tenant(move |tenant| unless_restored(tenant, won_in, txn.clone())).await?;
         if !done.succeeded {
             let Some(OpResult::Txn { succeeded: true, results }) = done.results.pop() else { return Err(deposed()) };
             done.results = results;
@@ -145,7 +111,7 @@ impl Leader {
     ///
     /// The numbers begin again in a tenant that takes a deleted one's name.
     pub fn token(&self) -> i64 {
-        self.win.place.create_revision
+        self.0.win.place.create_revision
     }
 
     /// Runs a transaction in another tenant, and fails as [`Leader::txn`] does if this candidate no
@@ -153,7 +119,8 @@ impl Leader {
     ///
     /// The key `fence` of that tenant keeps the highest [`token`](Leader::token). Use the same key
     /// for all leaders of one election, and for nothing else. A new leader should begin with an
-    /// empty transaction, which shuts out its predecessors before it reads.
+    /// empty transaction, which shuts out its predecessors before it reads. In a copy of the tenant
+    /// that another store's election has fenced, the first transaction replaces that fence.
     ///
     /// ```
     /// # async fn run(leader: tenure::Leader, acme: tenure::Client) -> tenure::Result<()> {
@@ -164,10 +131,9 @@ impl Leader {
     /// # Ok(()) }
     /// ```
     pub async fn txn_in(&self, other: &Client, fence: impl AsRef<[u8]>, txn: TxnRequest) -> Result<TxnResult> {
-        // With leading zeros, the order of the bytes is that of the numbers.
-        let own = PutRequest::new(&fence, format!("{FENCE_PREFIX}{:019}", self.token()));
+        let fence = Fence::new(fence.as_ref(), self.0.client.tenant.uid, self.token());
         // It has no put of its own, so that a full tenant takes it if it only reads or deletes.
-        let fenced = TxnRequest::when([Compare::value(&own.key, &own.value)]).then(TxnOp::Txn(txn));
+        let fenced = TxnRequest::when([Compare::value(&fence.key, &fence.value)]).then(TxnOp::Txn(txn));
         loop {
             // A restore of the other tenant takes its fence back too.
             self.txn(TxnRequest::default()).await?;
@@ -176,22 +142,30 @@ impl Leader {
             if let Some(OpResult::Txn { succeeded, results }) = done.results.into_iter().next() {
                 return Ok(TxnResult { revision: done.revision, succeeded, results });
             }
-            other.member.call(|cell| raise_fence(cell, other.tenant.clone(), own.clone())).await?;
+
+            let found = other.get(&fence.key).await?;
+            if found.as_ref().is_some_and(|found| fence.is_behind(&found.value)) {
+                return Err(deposed());
+            }
+            // Whoever still leads has not read a successor's fence, whichever release wrote that.
+            self.txn(TxnRequest::default()).await?;
+            fence.replace(other, found).await?;
         }
     }
 
     /// Lets the next candidate lead. Call it before you stop the member.
     pub async fn resign(self) -> Result<()> {
-        match self.client.revoke_lease(self.win.place.lease).await {
-            Err(error) if error.kind() == ErrorKind::LeaseNotFound => Ok(()),
-            revoked => revoked,
-        }
+        self.0.end(self.0.win.place.lease).await
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        &self.0.win.place.key
     }
 }
 
 impl fmt::Debug for Leader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Leader").field(&self.win.place.key).finish()
+        f.debug_tuple("Leader").field(self.key()).finish()
     }
 }
 
@@ -209,111 +183,37 @@ async fn unless_restored(tenant: Tenant, won_in: TenantId, txn: TxnRequest) -> R
     CellClient::new(tenant).txn(txn).await.map_err(Error::of)
 }
 
-/// Puts a leader's token, unless the fence has a later one.
-async fn raise_fence(cell: Cell, followed: Followed, own: PutRequest) -> Result<()> {
-    let is_later = Compare { result: CompareResult::Greater, ..Compare::value(&own.key, &own.value) };
-    let raise = TxnRequest::when([is_later]).otherwise(TxnOp::Put(own));
-
-    let tenant = followed.find(&cell).await?;
-    let client = CellClient::new(tenant.clone());
-    match with_headroom(&cell, &tenant, || client.txn(raise.clone()).map_err(Error::of)).await {
-        Ok(done) if done.succeeded => Err(deposed()),
-        Ok(_) => Ok(()),
-        // The caller's next attempt finds the restored tenant.
-        Err(error) if followed.was_restored(&cell, &tenant, &error).await => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 fn deposed() -> Error {
     Error::new(ErrorKind::LeaseNotFound, "the lead has ended: its key was deleted, or its lease has expired")
 }
 
-/// What a candidate's task tells the host.
-#[derive(Default)]
-struct Standing {
-    won: SetOnce<Win>,
-    lost: SetOnce<Error>,
-}
-
-impl Standing {
-    async fn loss(&self, client: &Client) -> Error {
-        let (Ok(why) | Err(why)) = client.member.unless_ended(self.lost.wait()).await.cloned();
-        client.member.thread.explain(why)
-    }
-}
-
-struct Candidate {
-    leases: Leases,
+/// The wish to lead an election.
+#[derive(Clone)]
+struct Candidacy {
     name: Bytes,
     value: Bytes,
-    ttl: Duration,
-    standing: Arc<Standing>,
 }
 
-impl Candidate {
-    async fn run(self, mut withdrawn: oneshot::Receiver<()>) {
-        let mut said = None;
-        while !self.standing.lost.initialized() {
-            let mut lease = None;
-            let error = tokio::select! {
-                _ = &mut withdrawn => Error::invalid("the candidate has withdrawn"),
-                ended = tenure_tasks::caught("campaign", self.attempt(&mut lease)) => ended.unwrap_or_else(Error::of),
-            };
-            let may_pass = error.may_pass() || matches!(error.kind(), ErrorKind::LeaseNotFound | ErrorKind::Compacted);
-            if self.standing.won.initialized() || !may_pass {
-                let _ = self.standing.lost.set(error);
-            } else if said.replace(error.kind()) != Some(error.kind()) {
-                tracing::warn!(tenant = &*self.leases.followed.name, election = ?self.name, %error, "campaign again");
-            }
-            if let (Some(lease), Ok(tenant)) = (lease, self.leases.followed.local(&self.leases.cell)) {
-                // Otherwise the lease expires.
-                let _ = tenant.revoke_lease(lease).await;
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    }
+impl Aim for Candidacy {
+    type Win = Win;
 
-    /// Waits for the lead and keeps it. Returns what has ended either.
-    async fn attempt(&self, lease: &mut Option<LeaseId>) -> Error {
-        let Leases { cell, followed, .. } = &self.leases;
-        let tenant = match await_set_up(cell).and_then(|()| followed.find(cell)).await {
-            Ok(tenant) => tenant,
-            Err(error) => return error,
-        };
-        let Err(error) = self.with_new_lease(&tenant, lease).await;
-        followed.explain(cell, &tenant, error).await
-    }
-
-    async fn with_new_lease(&self, tenant: &Tenant, lease: &mut Option<LeaseId>) -> Result<Infallible> {
-        let asked = Instant::now();
-        let granted = with_headroom(&self.leases.cell, tenant, || self.leases.grant(tenant.clone(), self.ttl)).await?;
-        *lease = Some(granted.id);
-        let mut expires = asked + Duration::from_secs(granted.ttl_seconds.unsigned_abs());
-        let keep_alive = async {
-            loop {
-                expires = self.leases.clone().renew_and_wait(granted.id, Some(expires)).await?;
-            }
-        };
-        tokio::select! {
-            ended = keep_alive => ended,
-            ended = self.lead(tenant, granted.id) => ended,
-        }
-    }
-
-    async fn lead(&self, tenant: &Tenant, lease: LeaseId) -> Result<Infallible> {
+    async fn pursue(&self, cell: &Cell, tenant: &Tenant, lease: LeaseId, won: &SetOnce<Win>) -> Result<Infallible> {
         let candidates = Candidates::new(tenant.clone(), &self.name)?;
-        let place = with_headroom(&self.leases.cell, tenant, || candidates.join(lease, &self.value)).await?;
+        let place = with_headroom(cell, tenant, || candidates.join(lease, &self.value)).await?;
         let revision = candidates.wait(&place).await?.ok_or_else(deposed)?;
 
         let changes = WatchOptions::new(KeyRange::key(&place.key)).after(revision);
         let mut watcher = CellClient::new(tenant.clone()).watch(changes).map_err(Error::of)?;
-        let _ = self.standing.won.set(Win { place: place.clone(), tenant: tenant.id() });
+        let _ = won.set(Win { place: place.clone(), tenant: tenant.id() });
         loop {
             let events = watcher.next().await.map_err(Error::of)?;
             if events.iter().any(|event| !place.is_held_in(&event.kv)) {
                 return Err(deposed());
             }
         }
+    }
+
+    fn say_failed(&self, tenant: &str, error: &Error) {
+        tracing::warn!(tenant, election = ?self.name, %error, "campaign again");
     }
 }

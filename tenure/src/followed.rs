@@ -18,7 +18,7 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Followed {
     pub(crate) name: Arc<str>,
-    uid: u128,
+    pub(crate) uid: u128,
 }
 
 fn uid_of(tenant: &Tenant) -> u128 {

@@ -177,6 +177,7 @@
 //! | to | see | example |
 //! |---|---|---|
 //! | hold a key while your program lives | [`Client::session`], [`Client::keep_alive`] | `one_member` |
+//! | take a lock, or follow a leader | [`Client::lock`], [`Client::leaders`] | |
 //! | upgrade this crate, and roll back | [`Tenure::cluster_version`] | |
 //! | survive the loss of a machine | [`Builder::cluster`] | `three_members` |
 //! | read while most machines are down | [`Builder::open_without_majority`] | |
@@ -201,17 +202,22 @@ mod cluster_version;
 mod election;
 mod ends;
 mod error;
+mod fence;
 mod followed;
 mod full;
 #[cfg(feature = "hosting")]
 pub mod hosting;
+mod keeper;
 mod known_leases;
+mod leaders;
 mod leases;
+mod lock;
 mod majority;
 mod member_thread;
 mod members;
 mod mirror;
 mod running;
+mod session;
 mod sources;
 mod store;
 mod tenant_watch;
@@ -227,8 +233,11 @@ pub use crate::client::{Client, Watcher};
 pub use crate::cluster_version::ClusterVersion;
 pub use crate::election::Leader;
 pub use crate::error::{End, Error, ErrorKind, Result};
+pub use crate::leaders::Leaders;
+pub use crate::lock::Lock;
 pub use crate::members::{Member, MemberId, Status};
 pub use crate::mirror::{Mirror, Update};
+pub use crate::session::Session;
 pub use crate::store::Tenure;
 pub use crate::tenant_watch::{TenantEvent, TenantWatcher};
 

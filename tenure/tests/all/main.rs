@@ -11,6 +11,7 @@ mod tenants;
 #[path = "../../examples/three_members.rs"]
 mod three_members;
 
+mod concurrency;
 mod controllers;
 mod exits;
 #[cfg(target_os = "linux")]

@@ -1,8 +1,8 @@
 //! Three hosts, each with a member, that a seed drives through the public API beside a model.
 //!
-//! The seed chooses the steps: writes, dropped futures, locks, campaigns, restores, and the end of
-//! one host at a time. After each step the test asks every holder and every leader. The members run
-//! on the real clock, so a seed repeats its steps but not their timing.
+//! The seed chooses the steps: writes, dropped futures, leases, sessions, locks, campaigns,
+//! restores, and the end of one host at a time. After each step the test asks every holder and every
+//! leader. The members run on the real clock, so a seed repeats its steps but not their timing.
 //!
 //! No lease expires by itself. The test revokes one instead, so that a holder which is not told of
 //! a restore stays in the way.
@@ -23,13 +23,13 @@ use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
 use tenure::hosting::RestorePoint;
 use tenure::{
-    Builder, Bytes, Client, Compare, Error, ErrorKind, KeyRange, KeyValue, Leader, LeaseId, Mirror, PutRequest, Tenure,
-    TxnOp, TxnRequest, Update,
+    Builder, Bytes, Client, Compare, Error, ErrorKind, KeyRange, KeyValue, Leader, Leaders, LeaseId, Lock, Mirror,
+    PutRequest, Session, Tenure, TxnOp, TxnRequest, Update,
 };
 use tokio::time::timeout;
 
 const NAMES: [&str; 3] = ["m1", "m2", "m3"];
-const STEPS: usize = 120;
+const STEPS: usize = 150;
 const TTL: Duration = Duration::from_secs(3_600);
 
 /// The data lies below the election's name.
@@ -37,6 +37,10 @@ const ELECTION: &str = "e";
 const DATA: &str = "e/data/";
 const KEYS: [&str; 3] = ["e/data/x", "e/data/y", "e/data/z"];
 const LOCK: &str = "lock";
+
+/// The key that one session has, and the name of the `Lock`.
+const SEAT: &str = "seat";
+const MUTEX: &str = "mutex";
 
 /// Ends a step that hangs.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -51,6 +55,10 @@ enum Bug {
     LeaseOutlivesRestore,
     /// A leader's write is not fenced.
     UnfencedWrite,
+    /// A lock's write is not fenced.
+    UnfencedLock,
+    /// A session's put succeeds although the tenant was restored.
+    SessionOutlivesRestore,
     /// A put is acknowledged before it is sent.
     LostWrite,
 }
@@ -97,6 +105,11 @@ struct Host {
     holders: Vec<Holder>,
     campaigns: Vec<BoxFuture<'static, tenure::Result<Leader>>>,
     leaders: Vec<Leader>,
+    observer: Leaders,
+    observed: Option<KeyValue>,
+    sessions: Vec<Session>,
+    lock_calls: Vec<BoxFuture<'static, tenure::Result<Lock>>>,
+    locks: Vec<Lock>,
 }
 
 impl Host {
@@ -104,17 +117,36 @@ impl Host {
         let store = builder.start().await.unwrap();
         let client = retried(|| store.create_tenant("acme")).await.unwrap();
         let mirror = client.mirror(KeyRange::prefix(DATA));
-        Host { store, client, mirror, copy: BTreeMap::new(), holders: vec![], campaigns: vec![], leaders: vec![] }
+        let observer = client.leaders(ELECTION);
+        Host {
+            store,
+            client,
+            mirror,
+            copy: BTreeMap::new(),
+            holders: vec![],
+            campaigns: vec![],
+            leaders: vec![],
+            observer,
+            observed: None,
+            sessions: vec![],
+            lock_calls: vec![],
+            locks: vec![],
+        }
     }
 
-    /// Turns the campaigns that have won into leaders.
+    /// Turns the calls that have won into leaders and locks.
     fn collect_wins(&mut self) {
-        self.campaigns.retain_mut(|campaign| {
-            let won = campaign.now_or_never().map(Result::unwrap);
-            let waits = won.is_none();
-            self.leaders.extend(won);
-            waits
-        });
+        self.leaders.extend(take_finished(&mut self.campaigns));
+        self.locks.extend(take_finished(&mut self.lock_calls));
+    }
+
+    /// The stream must come to the present leader. That may change meanwhile, without an item.
+    async fn check_observer(&mut self) {
+        while self.observed != retried(|| self.client.leader(ELECTION)).await.unwrap() {
+            if let Ok(item) = timeout(Duration::from_millis(100), self.observer.next()).await {
+                self.observed = item.unwrap().unwrap();
+            }
+        }
     }
 
     async fn check_mirror(&mut self) {
@@ -127,6 +159,17 @@ impl Host {
             update.apply_to(&mut self.copy);
         }
     }
+}
+
+fn take_finished<T>(calls: &mut Vec<BoxFuture<'static, tenure::Result<T>>>) -> Vec<T> {
+    let mut finished = Vec::new();
+    calls.retain_mut(|call| {
+        let won = call.now_or_never().map(Result::unwrap);
+        let waits = won.is_none();
+        finished.extend(won);
+        waits
+    });
+    finished
 }
 
 fn may_pass(error: &Error) -> bool {
@@ -160,6 +203,8 @@ struct World {
     serial: usize,
     /// The highest token of the leaders so far.
     token: i64,
+    /// The same for the holders of the `Lock`.
+    lock_token: i64,
     /// Removed after the hosts have ended.
     dir: TempDir,
 }
@@ -167,8 +212,17 @@ struct World {
 impl World {
     async fn new(seed: u64, bug: Option<Bug>) -> World {
         let (rng, dir) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
-        let mut world =
-            World { rng, bug, hosts: BTreeMap::new(), model: Model::default(), mark: None, serial: 0, token: 0, dir };
+        let mut world = World {
+            rng,
+            bug,
+            hosts: BTreeMap::new(),
+            model: Model::default(),
+            mark: None,
+            serial: 0,
+            token: 0,
+            lock_token: 0,
+            dir,
+        };
         let hosts = futures::future::join_all(NAMES.map(|name| Host::start(world.builder(name)))).await;
         world.hosts.extend(NAMES.into_iter().zip(hosts));
 
@@ -194,7 +248,7 @@ impl World {
         let patience = Duration::from_millis(self.rng.random_range(0..20));
         self.serial += 1;
 
-        match self.rng.random_range(0..100) {
+        match self.rng.random_range(0..132) {
             0..14 => self.put(name, key, STEP_TIMEOUT).await,
             14..20 => self.put(name, key, patience / 8).await,
             20..32 => self.read(name, key).await?,
@@ -205,15 +259,24 @@ impl World {
             67..70 => drop(self.host(name).campaigns.pop()),
             70..72 => drop(self.host(name).leaders.pop()),
             72..74 => self.resign(name).await,
-            74..79 => self.depose(name).await?,
+            74..79 => self.depose(name, ELECTION).await?,
             79..86 => self.set_mark(name).await,
             86..90 => self.restore(name, None).await,
             90..93 => self.restore(name, Some(patience * 4)).await,
             93..98 => self.restart_or_end(name, false).await,
-            _ => self.restart_or_end(name, true).await,
+            98..100 => self.restart_or_end(name, true).await,
+            100..110 => self.take_seat(name).await,
+            110..112 => self.close_session(name).await,
+            112..121 => self.call_lock(name).await?,
+            121..123 => drop(self.host(name).lock_calls.pop()),
+            123..125 => drop(self.host(name).locks.pop()),
+            125..129 => self.depose(name, MUTEX).await?,
+            _ => self.host(name).check_observer().await,
         }
 
         self.check_holders().await?;
+        self.check_sessions().await?;
+        self.check_locks().await?;
         self.check_leaders().await
     }
 
@@ -260,22 +323,53 @@ impl World {
         }
     }
 
+    async fn take_seat(&mut self, name: &str) {
+        let client = self.hosts[name].client.clone();
+        let is_taken = self.hosts.values().any(|host| !host.sessions.is_empty());
+        if !is_taken && let Some(orphan) = retried(|| client.get(SEAT)).await.unwrap() {
+            expire(&client, orphan.lease).await;
+        }
+
+        let session = client.session(TTL).await.unwrap();
+        let take = TxnOp::Put(PutRequest::new(SEAT, name).with_lease(session.lease()));
+        let taken = client.txn(TxnRequest::when([Compare::absent(SEAT)]).then(take)).await;
+        if taken.is_ok_and(|txn| txn.succeeded) {
+            self.host(name).sessions.push(session);
+        }
+    }
+
+    async fn close_session(&mut self, name: &str) {
+        if let Some(session) = self.host(name).sessions.pop() {
+            assert!(session.close().await.err().is_none_or(|error| may_pass(&error)));
+        }
+    }
+
+    /// Asks for the lock. If nobody holds it, it also waits until somebody does.
+    async fn call_lock(&mut self, name: &str) -> Checked {
+        let client = self.hosts[name].client.clone();
+        self.host(name).lock_calls.push(async move { client.lock(MUTEX, TTL).await }.boxed());
+        self.await_winner(name, MUTEX, |host| !host.locks.is_empty()).await
+    }
+
     /// Adds a candidate. If nobody leads, it also waits until somebody does.
     async fn campaign(&mut self, name: &'static str) -> Checked {
         let client = self.hosts[name].client.clone();
         self.host(name).campaigns.push(async move { client.campaign(ELECTION, name, TTL).await }.boxed());
+        self.await_winner(name, ELECTION, |host| !host.leaders.is_empty()).await
+    }
 
+    async fn await_winner(&mut self, name: &str, election: &str, has_won: fn(&Host) -> bool) -> Checked {
         let mut looks = tokio::time::interval(Duration::from_millis(20));
         let (mut patience, mut deposes_at) = (8, 8);
         for look in 1_usize.. {
             self.hosts.values_mut().for_each(Host::collect_wins);
-            if self.hosts.values().any(|host| !host.leaders.is_empty()) {
+            if self.hosts.values().any(has_won) {
                 break;
             }
             // The first candidate may be one of a host that was killed, or of before a restore.
             // A restore brings many of those back, so the patience grows slowly.
             if look == deposes_at {
-                self.depose(name).await?;
+                self.depose(name, election).await?;
                 patience += 2;
                 deposes_at += patience;
             }
@@ -290,9 +384,9 @@ impl World {
         }
     }
 
-    async fn depose(&self, name: &str) -> Checked {
+    async fn depose(&self, name: &str, election: &str) -> Checked {
         let client = &self.hosts[name].client;
-        let Some(first) = retried(|| client.leader(ELECTION)).await.unwrap() else { return Ok(()) };
+        let Some(first) = retried(|| client.leader(election)).await.unwrap() else { return Ok(()) };
         if first.key.starts_with(DATA.as_bytes()) {
             return Err(format!("data leads: {first:?}"));
         }
@@ -364,6 +458,57 @@ impl World {
         Ok(())
     }
 
+    /// A session that can still write must have the seat. The others must learn of their loss.
+    async fn check_sessions(&mut self) -> Checked {
+        for host in self.hosts.values_mut() {
+            for session in std::mem::take(&mut host.sessions) {
+                let written = retried(|| session.put("alive", "")).await.map_err(|error| error.kind());
+                let was_restored = written == Err(ErrorKind::Compacted);
+                if was_restored && self.bug != Some(Bug::SessionOutlivesRestore) {
+                    session.lost().await;
+                    continue;
+                }
+                assert!(written.is_ok() || was_restored, "{written:?}");
+
+                let owner = retried(|| host.client.get(SEAT)).await.unwrap().map(|kv| kv.lease);
+                if owner != Some(session.lease()) {
+                    return Err(format!("two holders: {session:?} has written, but the seat is {owner:?}"));
+                }
+                host.sessions.push(session);
+            }
+        }
+        Ok(())
+    }
+
+    /// Only the holder with the highest token may write. The others must learn of their loss.
+    async fn check_locks(&mut self) -> Checked {
+        self.hosts.values_mut().for_each(Host::collect_wins);
+        let write = || TxnRequest::default().then(TxnOp::Put(PutRequest::new("locked", "")));
+        let tokens = self.hosts.values().flat_map(|host| &host.locks).map(Lock::token);
+        self.lock_token = tokens.fold(self.lock_token, i64::max);
+
+        let mut writers = 0;
+        for host in self.hosts.values_mut() {
+            for lock in std::mem::take(&mut host.locks) {
+                let written = match self.bug {
+                    Some(Bug::UnfencedLock) => retried(|| host.client.txn(write())).await,
+                    _ => retried(|| lock.txn(write())).await,
+                };
+                if written.is_err() {
+                    lock.lost().await;
+                    continue;
+                }
+
+                writers += 1;
+                if writers > 1 || lock.token() < self.lock_token {
+                    return Err(format!("two holders: {} has written beside {}", lock.token(), self.lock_token));
+                }
+                host.locks.push(lock);
+            }
+        }
+        Ok(())
+    }
+
     /// Of those that have won, at most one may write. The others must learn of their loss.
     async fn check_leaders(&mut self) -> Checked {
         self.hosts.values_mut().for_each(Host::collect_wins);
@@ -425,6 +570,8 @@ async fn planted_bugs_are_found() {
     let bugs = [
         (Bug::LeaseOutlivesRestore, "two holders"),
         (Bug::UnfencedWrite, "two leaders"),
+        (Bug::UnfencedLock, "two holders"),
+        (Bug::SessionOutlivesRestore, "two holders"),
         (Bug::LostWrite, "wrong value"),
     ];
     'bugs: for (bug, finding) in bugs {
