@@ -167,6 +167,21 @@ pub fn apiserver_flags(endpoints: &[String], dir: &str) -> Vec<String> {
     ]
 }
 
+/// Internal. Returns the addresses of the tenant whose credentials are in `dir`.
+///
+/// # Errors
+/// [`CredentialsError::Read`].
+#[doc(hidden)]
+pub fn endpoints_in(dir: &Path) -> Result<Vec<String>, CredentialsError> {
+    let path = dir.join(FLAGS);
+    let unread = |what: String| CredentialsError::Read { path: path.display().to_string(), what };
+    let flags = std::fs::read_to_string(&path).map_err(|error| unread(error.to_string()))?;
+
+    let servers = flags.split_whitespace().find_map(|flag| flag.strip_prefix("--etcd-servers="));
+    let servers = servers.ok_or_else(|| unread("it has no --etcd-servers".to_string()))?;
+    Ok(servers.split(',').map(str::to_string).collect())
+}
+
 impl Credentials {
     /// Writes `ca.crt`, `client.crt`, `client.key` and `apiserver-flags` to `dir`, and makes the
     /// directory if needed.

@@ -26,6 +26,7 @@ pub mod connect;
 pub mod credentials;
 pub mod files;
 pub mod fleet;
+mod held_ttl;
 pub mod import;
 #[doc(hidden)]
 pub mod kubectl;

@@ -14,6 +14,7 @@ use tenure_storage::key_value::KeyValue;
 use tenure_storage::limits::ARRIVING_REVISION_MAX;
 use tenure_storage::{Auth, AuthRefusal, HistoryEnd, LeaseId, PastChange, PermissionKind, Piece, Revision};
 
+use crate::held_ttl::in_copy;
 use crate::selection::{KeySelection, Unselectable, UnsentLeases};
 
 /// Why a file cannot become a tenant.
@@ -76,8 +77,10 @@ impl FileHistory {
                 && let Some(lease) = leases.next()
             {
                 match lease {
-                    Ok(lease) if !self.selection.is_all() => unsent.insert(LeaseId(lease.id), lease.ttl_seconds),
-                    Ok(lease) => piece.leases.push((LeaseId(lease.id), lease.ttl_seconds)),
+                    Ok(lease) if !self.selection.is_all() => {
+                        unsent.insert(LeaseId(lease.id), in_copy(lease.ttl_seconds))
+                    }
+                    Ok(lease) => piece.leases.push((LeaseId(lease.id), in_copy(lease.ttl_seconds))),
                     Err(error) => return Some(Err(error.into())),
                 }
             }

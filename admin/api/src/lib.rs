@@ -81,6 +81,20 @@ pub fn protected(tenant: &str) -> String {
     format!("tenant {tenant:?} is protected: if it is to go, run tenurectl tenant unprotect {tenant}")
 }
 
+/// Internal. The label of a tenant from which an etcd has taken over. Its value is the time.
+#[doc(hidden)]
+pub const FALLEN_BACK_LABEL: &str = "tenure.dev/fallen-back";
+
+/// Internal. Returns why a tenant with that label is not resumed.
+#[doc(hidden)]
+pub fn fallen_back(tenant: &str) -> String {
+    format!(
+        "tenant {tenant:?} is not resumed, because it has fallen back to an etcd, and both would take writes. To bring \
+         the etcd's data in, see \"Come in again\" in way-back.md. If no client uses the etcd, and the tenant may lack \
+         its writes, run tenurectl tenant resume {tenant} --end-fall-back"
+    )
+}
+
 /// Returns why a tenant at its quota takes no write of an administrator.
 pub fn out_of_space(tenant: &str) -> String {
     format!(

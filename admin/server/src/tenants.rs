@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
-use tenure_admin_api::v1 as api;
+use tenure_admin_api::{FALLEN_BACK_LABEL, fallen_back, v1 as api};
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
 use tenure_cell::{Cell, Tenant, TenantUpdate, may_be_deleted};
@@ -245,6 +245,10 @@ impl AdminCalls {
         };
 
         let tenant = self.served(&request.name).await?;
+        if phase != TenantPhase::Suspended && tenant.profile().labels.contains_key(FALLEN_BACK_LABEL) {
+            return Err(Status::failed_precondition(fallen_back(&request.name)));
+        }
+
         self.cell.set_tenant_phase(&tenant, phase).await?;
         Ok(api::SetTenantStateResponse { tenant: Some(self.describe(&tenant)) })
     }

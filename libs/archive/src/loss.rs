@@ -181,7 +181,7 @@ impl Loss {
         let share = self.share(best_index);
 
         if best_index > 0 && self.restored_index >= best_index {
-            sentences.push("A restore has returned those that are known anywhere, so do not repeat it".to_string());
+            sentences.push("A restore has returned those that the cell knows of, so do not repeat it".to_string());
         } else if let Some(KeptState { member, file, .. }) = kept {
             sentences.push(format!(
                 "Member {member:?} has kept {share}: once the bug is fixed, run on its machine tenurectl tenant restore \

@@ -157,7 +157,7 @@ fn next_of_call(status: &Status) -> &'static str {
         ("database space exceeded", "start it with a higher --quota-backend-bytes, and run etcdctl alarm disarm"),
         (
             "corrupt cluster",
-            "it has the alarm CORRUPT. If --without-cell has set that, and no client uses the etcd of that file, run \
+            "it has the alarm CORRUPT. If a fall-back has set that, and no client uses the etcd of that file, run \
              etcdctl alarm disarm",
         ),
         ("duplicate key", "no txn can repeat a revision that changes a key twice, so the mirror needs a new --seed"),

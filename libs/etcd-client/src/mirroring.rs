@@ -152,6 +152,19 @@ impl Etcd {
     }
 }
 
+#[doc(hidden)]
+impl EtcdError {
+    /// Internal. Returns whether the etcd has refused a write after [`Etcd::refuse_writes`].
+    pub fn is_closed(&self) -> bool {
+        matches!(self, EtcdError::Call { status, .. } if status.message().contains("corrupt cluster"))
+    }
+
+    /// Internal. Returns whether the etcd has refused a txn that no setting would make it take.
+    pub fn is_unrepeatable(&self) -> bool {
+        matches!(self, EtcdError::Call { status, .. } if status.message().contains("duplicate key"))
+    }
+}
+
 fn compare(guard: EtcdGuard) -> pb::Compare {
     let (result, key, revision) = match guard {
         EtcdGuard::ChangedBefore(key, revision) => (CompareResult::Less, key, revision),

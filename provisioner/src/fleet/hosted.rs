@@ -30,9 +30,10 @@ pub const STOPPED_LABEL: &str = tenure_storage::profile::STOPPED_LABEL;
 pub const BEHIND_BACKUP_LABEL: &str = tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 
 /// Internal. Returns whether a label says why a tenant is stopped, or what the tenant lacks.
+/// After a fall-back it lacks the etcd's writes.
 #[doc(hidden)]
 pub fn is_label_of_stop(name: &str) -> bool {
-    tenure_storage::missing::is_label_of_stop(name)
+    tenure_storage::missing::is_label_of_stop(name) || name == tenure_admin_api::FALLEN_BACK_LABEL
 }
 
 /// Internal. Returns why the cell has stopped a tenant, if it has.
@@ -42,6 +43,12 @@ pub fn stopped_because(tenant: &api::Tenant) -> Option<&str> {
         return None;
     }
     tenant.labels.get(STOPPED_LABEL).map(String::as_str)
+}
+
+/// Internal. Returns whether an etcd has taken over from a tenant, or is about to.
+#[doc(hidden)]
+pub fn has_fallen_back(tenant: &api::Tenant) -> bool {
+    tenant.labels.contains_key(tenure_admin_api::FALLEN_BACK_LABEL)
 }
 
 /// Returns whether a tenant is suspended, and not by the operator.

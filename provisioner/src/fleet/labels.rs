@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tenure_admin_api::FALLEN_BACK_LABEL;
 use tenure_archive::going_back::BEHIND_BACKUP_LABEL;
 use tenure_archive::wrong_clock::CLOCK_OFF_LABEL;
 use tenure_storage::missing::{KEPT_BACKUP_LABEL, KEPT_STATE_LABEL, MISSING_WRITES_LABEL, RESTRICTED_LABEL};
@@ -49,7 +50,7 @@ enum LabelType {
 
 /// A name that ends with a hyphen stands for all that begin with it. The last column is the label's
 /// meaning, for the manual.
-const LABELS: [(&str, LabelType, &str); 28] = [
+const LABELS: [(&str, LabelType, &str); 29] = [
     (HISTORY_LABEL, LabelType::Seconds, "The cell compacts the tenant, and keeps so much history."),
     (IDLE_LABEL, LabelType::Boolean, "The tenant needs no connected client."),
     (PROTECTED_LABEL, LabelType::Mark, "The tenant is neither deleted nor replaced."),
@@ -76,6 +77,7 @@ const LABELS: [(&str, LabelType, &str); 28] = [
     (OPERATOR_SUSPENSION_LABEL, LabelType::Record, "the operator"),
     ("tenure.dev/source", LabelType::Record, "the operator"),
     ("tenure.dev/stands-in-for", LabelType::Record, "the operator"),
+    (FALLEN_BACK_LABEL, LabelType::Record, "`tenurectl`"),
     ("tenure.dev/taken-over", LabelType::Record, "`tenurectl`"),
     ("tenure.dev/verifies", LabelType::Record, "`tenurectl`"),
 ];

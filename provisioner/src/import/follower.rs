@@ -13,6 +13,7 @@ use tenure_storage::key_value::KeyValue;
 use tenure_storage::{LeaseId, PastChange, Piece, Revision};
 use tokio::task::JoinHandle;
 
+use crate::held_ttl::in_copy;
 use crate::import::ChangeQueue;
 use crate::selection::{KeySelection, Unselectable, lease_of};
 
@@ -210,7 +211,7 @@ impl Watcher {
 
         // A lease that has ended meanwhile is not there. The deletion of its keys will follow.
         let granted = etcd.granted_ttls(unknown).await?;
-        piece.leases = granted.iter().map(|(id, ttl_seconds)| (LeaseId(*id), *ttl_seconds)).collect();
+        piece.leases = granted.iter().map(|(id, ttl_seconds)| (LeaseId(*id), in_copy(*ttl_seconds))).collect();
 
         if !piece.changes.is_empty() {
             let was_cut_off = std::mem::take(&mut self.was_cut_off);

@@ -87,7 +87,7 @@ impl Tenure {
         self.set_state(tenant, api::State::Suspended).await
     }
 
-    /// Undoes [`Tenure::suspend`].
+    /// Undoes [`Tenure::suspend`]. It refuses a tenant that has fallen back to an etcd.
     pub async fn resume(&self, tenant: &str) -> Result<()> {
         self.set_state(tenant, api::State::Active).await
     }

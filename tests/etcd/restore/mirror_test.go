@@ -59,6 +59,21 @@ func (m *mirror) startEtcd(printed string) {
 	m.etcd = harness.StartPrintedEtcd(m.t, printed, m.copy.url)
 }
 
+// restartsOnSnapshot falls back where the running etcd cannot go on, and takes the step that is left.
+func (m *mirror) restartsOnSnapshot(words ...string) {
+	m.t.Helper()
+	var printed, said bytes.Buffer
+	first := m.command(m.args("--fall-back")...)
+	first.Stdout, first.Stderr = &printed, &said
+	harness.Equal(m.t, "success while the etcd does not serve", first.Run() == nil, false)
+	has(m.t, said.String(), append(words, "one step is left")...)
+
+	m.etcd.Kill()
+	m.startEtcd(strings.ReplaceAll(printed.String(), " "+m.name+"-", " "+m.dir+"/"+m.name+"-"))
+	has(m.t, m.run(m.args("--fall-back")...), "suspended")
+	put(m.t, m.copy, "afterwards", "")
+}
+
 // agrees waits for a comparison that includes the tenant's present revision, and returns that.
 func (m *mirror) agrees() int64 {
 	m.t.Helper()
@@ -339,7 +354,7 @@ func TestFallBackWithoutCell(t *testing.T) {
 	c.run("tenant", "restore", "acme", "--at-revision", fmt.Sprint(mirrored))
 	known := revisionOf(t, m.client)
 	c.Kill()
-	has(t, c.fails(m.args("--fall-back")...), "nothing is changed", "--without-cell")
+	has(t, c.fails("tenant", "mirror", "acme", "--to", m.copy.url, "--fall-back"), "nothing is changed", "--without-cell")
 
 	inUse := strings.TrimSuffix(m.etcd.Flag("--data-dir"), ".etcd")
 	has(t, c.refused(m.args("--fall-back", "--without-cell", inUse+".new")...), "seed.etcd exists")
@@ -359,7 +374,7 @@ func TestFallBackWithoutCell(t *testing.T) {
 		_, err = m.copy.client(t).Delete(harness.Context(t), "long/0")
 		harness.Equal(t, "a write that would repeat a revision", err, rpctypes.ErrCorrupt)
 	}
-	has(t, c.refused(m.args()...), "--without-cell has set that")
+	has(t, c.refused(m.args()...), "a fall-back has set that")
 	c.run(m.args("--fall-back", "--without-cell", filepath.Join(t.TempDir(), "again.db"))...)
 
 	m.etcd.Kill()
@@ -378,7 +393,7 @@ func TestFallBackWithoutCell(t *testing.T) {
 	harness.Must(t, err)
 	harness.Equal(t, "the long lease", fmt.Sprint(left.GrantedTTL, len(left.Keys)), "5000 2")
 	awaitExpiry(t, etcd, "kept/")
-	has(t, c.fails(m.args()...), "is no mirror")
+	has(t, c.fails(m.args()...), "has taken over")
 }
 
 // plant changes a value in the file of the etcd, which has that file mapped into its memory.
@@ -402,8 +417,10 @@ func TestMirrorStops(t *testing.T) {
 		"planted": func(t *testing.T, m *mirror) {
 			m.plant("the present value")
 			m.stops(1, "the first key that differs is b.")
-			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "differs")
-			put(t, m.tenant, "served", "still")
+			m.restartsOnSnapshot("differs", "has all that the tenant has")
+			got, err := m.copy.client(t).Get(harness.Context(t), "b")
+			harness.Must(t, err)
+			harness.Equal(t, "the damaged value", string(got.Kvs[0].Value), "the present value")
 		},
 		"planted-in-history": func(t *testing.T, m *mirror) {
 			m.plant("the former value")
@@ -412,8 +429,8 @@ func TestMirrorStops(t *testing.T) {
 		"foreign-write": func(t *testing.T, m *mirror) {
 			put(t, m.copy, "foreign", "")
 			m.stops(1, "Somebody else has written", "differs is foreign.")
-			harness.Equal(t, "a hint to give the cell up", strings.Contains(m.refused(m.args("--fall-back")...), "--without-cell"), false)
 			has(t, m.stderr(m.args("--fall-back", "--without-cell", filepath.Join(t.TempDir(), "rescued.db"))...), "this etcd differs")
+			m.restartsOnSnapshot("has closed the etcd", "has all that the tenant has")
 		},
 		"foreign-write-under-load": func(t *testing.T, m *mirror) {
 			startLoad(t, m.client).awaitMore()
@@ -451,13 +468,37 @@ func TestMirrorStops(t *testing.T) {
 			m.run("tenant", "compact", m.name)
 			m.follower.Launch()
 			m.stops(0, "was compacted before")
-			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "was compacted before")
+			m.restartsOnSnapshot("history goes on only at")
 		},
 		"users": func(t *testing.T, m *mirror) {
 			_, err := pb.NewAuthClient(m.client.ActiveConnection()).RoleAdd(harness.Context(t), &pb.AuthRoleAddRequest{Name: "web"})
 			harness.Must(t, err)
 			m.stops(0, "other users")
-			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "other users")
+			m.restartsOnSnapshot("other users")
+		},
+		"key-changed-twice": func(t *testing.T, m *mirror) {
+			_, err := m.client.Txn(harness.Context(t)).Then(clientv3.OpDelete("b", clientv3.WithFromKey()), clientv3.OpPut("c", "again")).Commit()
+			harness.Must(t, err)
+			harness.Await(t, "the mirror's stop", func() bool { return m.follower.Metric("stopped") == 1 })
+			m.restartsOnSnapshot("no txn can repeat")
+		},
+		"own-source": func(t *testing.T, m *mirror) {
+			has(t, m.refused("tenant", "mirror", m.name, "--from", m.copy.url, "--to", m.copy.url), "the same etcd")
+		},
+		"cell-not-reached": func(t *testing.T, m *mirror) {
+			nowhere := "unix:" + filepath.Join(t.TempDir(), "admin.sock")
+			has(t, m.fails(m.args("--fall-back", "--endpoint", nowhere)...), "nothing is changed", "serves its clients")
+			put(t, m.tenant, "served", "still")
+			m.agrees()
+		},
+		"given-up": func(t *testing.T, m *mirror) {
+			m.run(m.args("--fall-back")...)
+			for _, command := range []string{"resume", "read-only"} {
+				has(t, m.refused("tenant", command, m.name), "has fallen back", "--end-fall-back")
+			}
+			m.run("tenant", "resume", m.name, "--end-fall-back")
+			put(t, m.tenant, "served", "again")
+			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "has gone on since")
 		},
 		"full-etcd": func(t *testing.T, m *mirror) {
 			alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}
@@ -548,6 +589,57 @@ func TestMirrorHidesNoLostClients(t *testing.T) {
 	})
 }
 
+// TestMirrorWithCredentials gives the mirror only a directory. It outlasts the loss of the first
+// member, and a rotation that revokes its certificate.
+func TestMirrorWithCredentials(t *testing.T) {
+	t.Parallel()
+	c := startCellOfThree(t)
+	c.run("tenant", "create", "acme")
+	files := filepath.Join(t.TempDir(), "acme")
+	c.run("tenant", "credentials", "acme", "--out", files)
+
+	m := &mirror{operator: c.operator, name: "acme", tenant: c.account("acme"), copy: account{url: "http://" + harness.FreeAddress(t)}}
+	m.client = m.tenant.client(t)
+	command := []string{"tenant", "mirror", "acme", "--credentials", files, "--to", m.copy.url}
+	m.startEtcd(c.run(append(command, "--seed", filepath.Join(t.TempDir(), "seed.db"))...))
+	m.follower = harness.PrepareMirror(t, append(command, "--compare-every", "500ms")...)
+	m.follower.Launch()
+	m.agrees()
+
+	load := startLoad(t, m.client)
+	for range 3 {
+		c.run("tenant", "rotate", "acme", "--out", files, "--revoke-old")
+		m.agrees()
+	}
+	load.stop()
+
+	for _, member := range c.members {
+		member.Kill()
+		m.agrees()
+		member.Start()
+	}
+}
+
+// TestCopyOfAMirrorsEtcd makes tenants of the etcd while its leases are held.
+func TestCopyOfAMirrorsEtcd(t *testing.T) {
+	t.Parallel()
+	c := startCell(t)
+	c.run("tenant", "create", "acme")
+	lease := leaseWithKeys(t, c.account("acme").client(t), "leased/", 600, 1)
+	m := seedMirror(t, c, "acme", c.account("acme"))
+
+	c.run("tenant", "import", "imported", "--from", m.copy.url, "--cut-over", "--silence", "1")
+	c.run("tenant", "restore", "restored", "--from", m.copy.snapshot(t))
+	for _, name := range []string{"imported", "restored"} {
+		client := c.account(name).client(t)
+		harness.Await(t, "the end of the mirror's own lease", func() bool {
+			all, err := client.Leases(harness.Context(t))
+			return err == nil && len(all.Leases) == 1
+		})
+		same(t, "the leases of "+name, leasesOf(t, client), []string{fmt.Sprintf(`lease %d of 600 s has ["leased/0"]`, lease)})
+	}
+}
+
 // TestMirrorAsDeployed runs the arguments of the unit and of the manifest, with an etcd that wants
 // certificates of another CA. Then the etcd takes over.
 func TestMirrorAsDeployed(t *testing.T) {
@@ -570,9 +662,9 @@ func TestMirrorAsDeployed(t *testing.T) {
 	metrics := harness.FreeAddress(t)
 	local := strings.NewReplacer(
 		"0.0.0.0:2383", metrics, "%i", "acme", "NAME", "acme", "[", "", ",", "", "]", "", "#", "", "\\", "",
-		"https://10.0.0.1:2379", m.tenant.url, "$(TENANT)", m.tenant.url,
+		"$(TENANT)", m.tenant.url,
 		"http://127.0.0.1:2379", m.copy.url+" "+strings.Join(access, " "), "$(ETCD)", m.copy.url,
-		"/etc/tenure/acme/", filepath.Dir(from.CertFile)+"/",
+		"/etc/tenure/acme", filepath.Dir(from.CertFile),
 		"/tenant/ca.crt", from.TrustedCAFile, "/tenant/tls.crt", from.CertFile, "/tenant/tls.key", from.KeyFile,
 		"/etcd/ca.crt", to.TrustedCAFile, "/etcd/tls.crt", to.CertFile, "/etcd/tls.key", to.KeyFile,
 	)

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::follow::Following;
 use super::listing::KeyListing;
 use crate::fleet::{AdminRefusal, retry};
+use crate::held_ttl::in_copy;
 use crate::import::FollowError;
 use crate::transfer::error::TransferError;
 use crate::transfer::progress::{Step, TransferNotice};
@@ -158,7 +159,7 @@ impl Following<'_, '_> {
         if self.source.selection.is_all() {
             let granted = self.source.etcd.granted_ttls(present.difference(&known).copied().collect()).await?;
             self.follower.know_leases(granted.iter().map(|(id, _)| *id));
-            piece.leases.extend(granted.into_iter().map(|(id, ttl_seconds)| (LeaseId(id), ttl_seconds)));
+            piece.leases.extend(granted.into_iter().map(|(id, ttl_seconds)| (LeaseId(id), in_copy(ttl_seconds))));
         }
         self.writer.write(&mut piece).await
     }

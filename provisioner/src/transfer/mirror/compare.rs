@@ -11,10 +11,11 @@ use tenure_etcd_client::{Etcd, EtcdChange, EtcdError, EtcdEvents, UsersState};
 
 use super::error::MirrorError;
 
-/// The size that a page of keys aims at, and the bounds on its number of keys.
+/// The size that a page of keys aims at, and the bounds on its number of keys. The upper bound is
+/// low, because large values may follow many small ones.
 const PAGE_BYTES: usize = 8 << 20;
 const PAGE_KEYS_MIN: usize = 8;
-const PAGE_KEYS_MAX: usize = 2_000;
+const PAGE_KEYS_MAX: usize = 100;
 
 /// The tenant or the etcd.
 #[derive(Clone, Copy)]

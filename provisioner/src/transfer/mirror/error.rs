@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tenure_etcd_client::EtcdError;
 
 use crate::cells::CellsError;
+use crate::credentials::CredentialsError;
 use crate::fleet::FailureKind;
 use crate::output::printable;
 use crate::transfer::error::TransferError;
@@ -34,10 +35,24 @@ pub enum MirrorError {
     #[error("the etcd has a write that this command has not made")]
     Overtaken,
     #[error(
-        "the etcd is no mirror of {0:?}: it has other data, or has taken over, so leave it as it is. Correct --to, or \
-         give this command with --seed FILE, and start another etcd as it prints"
+        "the etcd is no mirror of {0:?}: it has other data, so leave it as it is. Correct --to, or give this command \
+         with --seed FILE, and start another etcd as it prints"
     )]
     NoMirror(String),
+    #[error(
+        "the etcd has taken over from {0:?} in a fall-back, so it is no mirror any more. Nothing is wrong: stop the \
+         mirror. Once the tenant has come in again, a new mirror begins with --seed FILE"
+    )]
+    TakenOver(String),
+    #[error(
+        "the etcd has taken over from {0:?} once, but the tenant has gone on since. If the clients use the tenant, name \
+         its present mirror with --to. If they use this etcd, run tenurectl tenant suspend {0}"
+    )]
+    Superseded(String),
+    #[error("--from and --to name the same etcd: give the tenant's credentials, and the etcd only as --to")]
+    OwnSource,
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
     #[error(
         "the etcd differs from the tenant at revision {revision}{}. Somebody else has written to the etcd, the tenant \
          was restored, or one of them is damaged. {KEEP}, {SEED_AGAIN}",
@@ -51,8 +66,9 @@ pub enum MirrorError {
     )]
     Ahead { etcd: i64, tenant: i64, key: Option<Bytes> },
     #[error(
-        "the etcd is at revision {etcd}, and the tenant's history goes on only at {tenant}. The tenant was restored, or \
-         was compacted before the mirror had those changes. {KEEP}, {SEED_AGAIN}"
+        "the etcd is at revision {etcd}, and the tenant's history goes on only at {tenant}. The tenant was restored, \
+         was stopped by a bug, or was compacted before the mirror had those changes. --fall-back still works. {KEEP}, \
+         {SEED_AGAIN}"
     )]
     Gap { etcd: i64, tenant: i64 },
     #[error("the etcd has other users or roles than the tenant, and only a seed brings those: {SEED_AGAIN}")]
@@ -72,6 +88,8 @@ impl MirrorError {
         match self {
             Self::Cell(error) => error.kind(),
             Self::History(error) => error.kind(),
+            Self::OwnSource => FailureKind::Invalid,
+            Self::Superseded(_) => FailureKind::Conflict,
             _ if self.may_pass() => FailureKind::Unavailable,
             _ if self.is_final() && !self.is_difference() => FailureKind::Conflict,
             _ => FailureKind::Other,
@@ -85,7 +103,10 @@ impl MirrorError {
 
     /// Returns whether this etcd cannot follow the tenant, whatever is tried.
     pub fn is_final(&self) -> bool {
-        self.is_difference() || matches!(self, Self::NoMirror(_) | Self::Gap { .. } | Self::Users)
+        if let Self::Etcd(error) = self {
+            return error.is_unrepeatable();
+        }
+        self.is_difference() || matches!(self, Self::NoMirror(_) | Self::TakenOver(_) | Self::Gap { .. } | Self::Users)
     }
 
     /// Returns whether the same attempt may succeed later, with the same flags.

@@ -1,4 +1,5 @@
-//! The snapshots on which a mirror's etcd starts: at its beginning, and after the loss of the cell.
+//! The snapshots on which a mirror's etcd starts: at its beginning, and in a fall-back that the
+//! running etcd cannot finish.
 //!
 //! Each is the snapshot of one side with other leases. A file under the wanted name is whole.
 
@@ -14,10 +15,15 @@ use tenure_storage::key_value::KeyValue;
 use tenure_storage::rise::raised_revision;
 
 use super::error::MirrorError;
-use super::leases::{Stamp, held, released};
-use super::replica::{FENCE_KEY, Replica};
+use super::fence::FENCE_KEY;
+use super::leases::Stamp;
+use super::replica::Replica;
+use crate::fleet::CellClient;
+use crate::held_ttl::{held, released};
 use crate::import::{SpoolError, fetch_snapshot, path_of};
 use crate::output;
+use crate::transfer::progress::Silent;
+use crate::transfer::snapshot::save_present;
 
 /// How far the clock of a lost cell may have been ahead of this one.
 const CLOCK_MARGIN_MS: i64 = 86_400_000;
@@ -58,11 +64,8 @@ pub async fn seed(name: &str, from: &EtcdAddress, path: &Path) -> Result<MirrorF
     Ok(MirrorFile { revision: revision.await?, complete_seconds, has_differed: false })
 }
 
-/// Saves the etcd for clients that may know later revisions of the tenant.
-///
-/// The file's revision is above all that a cell can have reached, and the earlier ones count as
-/// compacted. So every client reads everything again. The running etcd then refuses writes, because
-/// it would give those clients' revisions other contents.
+/// Saves the etcd for clients that may know later revisions of the tenant. The running etcd then
+/// refuses writes, because it would give those clients' revisions other contents.
 ///
 /// # Errors
 /// [`MirrorError`].
@@ -71,23 +74,49 @@ pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorF
     let replica = Replica::open(name, to).await?;
     let snapshot = fetch(&replica.etcd, &path, MirrorError::Etcd).await?;
 
-    let has_differed = replica.has_differed(name);
-    let name = name.to_string();
+    let tenant = name.to_string();
     let revision = rewrite(snapshot, path, move |end| {
-        end.leases.retain(|lease| Stamp::of(&name, lease.id).is_none());
+        end.leases.retain(|lease| Stamp::of(&tenant, lease.id).is_none());
         end.leases.iter_mut().for_each(|lease| lease.ttl_seconds = released(lease.ttl_seconds));
-        end.revision = raised_revision(end.revision, Utc::now().timestamp_millis() + CLOCK_MARGIN_MS);
-        end.compact_revision = end.revision;
-        Ok(Some(fence(&name, end.revision)))
+        Ok(Some(raise_and_fence(&tenant, end, 0)))
     });
     let revision = revision.await?;
 
     replica.etcd.refuse_writes().await.map_err(MirrorError::Etcd)?;
-    Ok(MirrorFile { revision, complete_seconds: replica.stamped_seconds(), has_differed })
+    Ok(MirrorFile { revision, complete_seconds: replica.stamped_seconds(), has_differed: replica.has_differed(name) })
 }
 
+/// Does the same as [`rescue`] with the data of a suspended tenant, which has this revision.
+pub(super) async fn rescue_tenant(
+    cell: &CellClient,
+    name: &str,
+    revision: i64,
+    replica: &Replica,
+    path: &Path,
+) -> Result<MirrorFile, MirrorError> {
+    let path = usable(path)?;
+    let directory = tempfile::Builder::new().prefix(".tenure-").tempdir_in(directory_of(&path))?;
+    let saved_path = directory.path().join("tenant.db");
+    let saved = save_present(cell, name, &saved_path, &Silent).await?;
+    let snapshot = File::open(&saved_path)?;
+
+    let tenant = name.to_string();
+    let known = revision.max(replica.revision);
+    rewrite(snapshot, path, move |end| Ok(Some(raise_and_fence(&tenant, end, known)))).await?;
+
+    replica.etcd.refuse_writes().await.map_err(MirrorError::Etcd)?;
+    Ok(MirrorFile { revision, complete_seconds: saved.seconds, has_differed: false })
+}
+
+/// Raises a snapshot's revision above `known`, and above all that a cell can have reached. The
+/// earlier ones count as compacted, so every client reads everything again.
+///
 /// Returns the put that keeps a running mirror from writing to the restarted etcd.
-fn fence(name: &str, revision: i64) -> Change {
+fn raise_and_fence(name: &str, end: &mut SnapshotEnd, known: i64) -> Change {
+    let revision = raised_revision(end.revision.max(known), Utc::now().timestamp_millis() + CLOCK_MARGIN_MS);
+    end.revision = revision;
+    end.compact_revision = revision;
+
     let put = KeyValue {
         key: FENCE_KEY,
         create_revision: revision,

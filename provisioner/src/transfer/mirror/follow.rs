@@ -60,7 +60,8 @@ impl fmt::Display for MirrorNotice<'_> {
 /// A tenant, and the etcd that follows it.
 pub struct Mirror<'a> {
     pub name: &'a str,
-    pub from: EtcdAddress,
+    /// Is asked at each new connection, because the tenant's cell may have other members by then.
+    pub from: &'a dyn Fn() -> Result<EtcdAddress, MirrorError>,
     pub to: EtcdAddress,
     pub compare_period: Duration,
     pub status: &'a Mutex<MirrorStatus>,
@@ -70,12 +71,13 @@ pub struct Mirror<'a> {
 impl Mirror<'_> {
     /// Follows until the etcd needs a new seed. Until the first comparison, a wrong flag ends the
     /// mirror too. Later the same error may pass, as when a tenant is suspended for a while.
-    pub async fn follow(mut self) -> MirrorError {
+    pub async fn follow(self) -> MirrorError {
         let mut pause = PAUSE_MIN;
         let mut told = String::new();
+        let mut failures = 0;
         loop {
             let began_ms = now_ms();
-            let Err(error) = self.connect_and_follow().await;
+            let Err(error) = self.connect_and_follow(failures).await;
             if error.is_difference()
                 && let Err(unnoted) = self.note_difference().await
             {
@@ -95,11 +97,7 @@ impl Mirror<'_> {
                 told = text;
             }
 
-            // The first member may accept connections, and serve nothing.
-            for endpoints in [&mut self.from.endpoints, &mut self.to.endpoints] {
-                let by = endpoints.len().min(1);
-                endpoints.rotate_left(by);
-            }
+            failures += 1;
             pause = if has_caught_up { PAUSE_MIN } else { PAUSE_MAX.min(2 * pause) };
             sleep(pause).await;
         }
@@ -109,16 +107,20 @@ impl Mirror<'_> {
         Replica::open(self.name, &self.to).await?.note_difference(self.name).await
     }
 
-    async fn connect_and_follow(&self) -> Result<Infallible, MirrorError> {
-        let replica = Replica::open(self.name, &self.to).await?;
+    async fn connect_and_follow(&self, failures: usize) -> Result<Infallible, MirrorError> {
+        let from = rotated((self.from)()?, failures);
+        let replica = Replica::open(self.name, &rotated(self.to.clone(), failures)).await?;
         replica.try_a_large_txn().await?;
         let etcd = replica.etcd.clone();
         self.status.lock().connected(replica.revision, replica.stamped_seconds() * 1_000);
 
-        let tenant = Etcd::connect_as_mirror(&self.from).await.map_err(MirrorError::Tenant)?;
+        let tenant = Etcd::connect_as_mirror(&from).await.map_err(MirrorError::Tenant)?;
+        if replica.is_same_as(&tenant).await.map_err(MirrorError::Tenant)? {
+            return Err(MirrorError::OwnSource);
+        }
         require_history(&tenant, &replica).await?;
         // Changes that are not read yet fill their connection, and would hold up all other calls.
-        let watched = Etcd::connect_as_mirror(&self.from).await.map_err(MirrorError::Tenant)?;
+        let watched = Etcd::connect_as_mirror(&from).await.map_err(MirrorError::Tenant)?;
         let watch = watched.watch(replica.revision + 1).await.map_err(MirrorError::Tenant)?;
         // Either side may be another one than before, so nothing is written until they agree.
         self.compare(&tenant, &etcd).await?;
@@ -207,6 +209,14 @@ impl Mirror<'_> {
         let complete_seconds = self.status.lock().complete_ms / 1_000;
         replica.stamp(Stamp::new(self.name, complete_seconds)).await
     }
+}
+
+/// Begins with another member after each failure, because one may accept connections and serve
+/// nothing.
+fn rotated(mut address: EtcdAddress, failures: usize) -> EtcdAddress {
+    let by = failures.checked_rem(address.endpoints.len()).unwrap_or(0);
+    address.endpoints.rotate_left(by);
+    address
 }
 
 /// Fails unless the tenant's history has the etcd's revision.

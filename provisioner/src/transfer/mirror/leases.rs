@@ -1,7 +1,7 @@
 //! The leases of an etcd that mirrors a tenant.
 //!
-//! An expiry there would take a revision. So each lease is *held*: it has the tenant's id, and its
-//! TTL is the tenant's plus more than a century. The etcd alone thus knows the true TTL.
+//! An expiry there would take a revision. So each lease has the tenant's id, and a TTL that is held
+//! (`held_ttl.rs`).
 //!
 //! One further lease is the [`Stamp`]. It marks the etcd as a mirror, and tells how recent it is.
 
@@ -10,8 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_etcd_client::mirroring::EtcdWrite;
 use tenure_etcd_client::{Etcd, EtcdError};
 
-/// What holding adds to a TTL. etcd takes TTLs of up to 9,000,000,000 s.
-const HELD_SECONDS: i64 = 4_000_000_000;
+use crate::held_ttl::{held, is_held, released};
 
 /// Turns a lease's id into that of the lease which has its keys during the hand-over.
 const STAND_IN_MASK: i64 = 0x2b7e_1516_28ae_d2a6;
@@ -21,19 +20,6 @@ const ATTACHED_TOGETHER: usize = 1_000;
 
 /// Leases that are changed at the same time, so that the etcd syncs its log once for all.
 const LEASES_TOGETHER: usize = 32;
-
-pub(super) fn held(ttl_seconds: i64) -> i64 {
-    HELD_SECONDS + ttl_seconds.clamp(1, HELD_SECONDS - 1)
-}
-
-fn is_held(ttl_seconds: i64) -> bool {
-    ttl_seconds > HELD_SECONDS
-}
-
-/// Returns the true TTL of a lease, held or not.
-pub(super) fn released(ttl_seconds: i64) -> i64 {
-    if is_held(ttl_seconds) { ttl_seconds - HELD_SECONDS } else { ttl_seconds }
-}
 
 /// A held lease without keys, whose id has a hash of the tenant's name and a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,16 +107,6 @@ async fn attach(etcd: &Etcd, keys: &[Bytes], lease: i64) -> Result<(), EtcdError
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_held_lease_is_one_that_etcd_grants_and_keeps_its_ttl() {
-        for ttl_seconds in [1, 15, 3_600, HELD_SECONDS - 1] {
-            assert!(is_held(held(ttl_seconds)) && !is_held(ttl_seconds));
-            assert_eq!(released(held(ttl_seconds)), ttl_seconds);
-        }
-        assert!(held(9_000_000_000) <= 9_000_000_000);
-        assert!(!is_held(released(held(9_000_000_000))));
-    }
 
     #[test]
     fn a_stamp_names_one_tenant_and_its_second() {

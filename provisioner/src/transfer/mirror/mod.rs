@@ -6,9 +6,9 @@
 //! 2. [`Mirror`] watches the tenant as a client does, and repeats each revision as one txn
 //!    (`replica.rs`). It compares both sides at each new connection, and then regularly
 //!    (`compare.rs`).
-//! 3. [`FallBack`] lets the etcd take over from a suspended tenant. It reads the last changes by
-//!    the admin API, because a suspended tenant serves no client. Without a cell, [`rescue`] writes
-//!    a snapshot with a raised revision, and closes the etcd until its owner starts it on that.
+//! 3. [`FallBack`] lets the etcd take over. It reads a suspended tenant by the admin API, because
+//!    such a tenant serves no client. If the running etcd cannot go on, it writes a snapshot with a
+//!    raised revision, and closes the etcd until its owner starts it on that.
 //!
 //! What must hold:
 //!
@@ -21,6 +21,8 @@
 
 mod compare;
 mod error;
+mod fall_back;
+mod fence;
 mod file;
 mod follow;
 mod leases;
@@ -31,8 +33,9 @@ mod status;
 mod take_over;
 
 pub use self::error::MirrorError;
+pub use self::fall_back::{FallBack, FallBackEnd};
+pub use self::fence::fence_revision;
 pub use self::file::{MirrorFile, rescue, seed};
 pub use self::follow::{Mirror, MirrorNotice};
 pub use self::metrics::serve_metrics;
 pub use self::status::MirrorStatus;
-pub use self::take_over::FallBack;

@@ -7,15 +7,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use tenure_etcd_client::mirroring::{EtcdGuard, EtcdWrite};
-use tenure_etcd_client::{Etcd, EtcdAddress, EtcdChange};
+use tenure_etcd_client::{Etcd, EtcdAddress, EtcdChange, EtcdError};
 
 use super::error::MirrorError;
-use super::leases::{self, Stamp, held};
+use super::fence::{FENCE_KEY, fence_revision};
+use super::leases::{self, Stamp};
 use super::spacing::send_spaced;
-
-/// The key that a fall-back writes first. It has the tenant's name, and fails all later txns of a
-/// mirror.
-pub(super) const FENCE_KEY: &[u8] = b"tenure.dev/fallen-back";
+use crate::held_ttl::held;
 
 /// Txns that are under way at the same time, so that the etcd syncs its log once for all.
 pub(super) const TXNS_TOGETHER_MAX: usize = 32;
@@ -126,7 +124,10 @@ impl Replica {
         let mut leases = BTreeSet::from_iter(etcd.leases().await.map_err(MirrorError::Etcd)?);
         let stamps = BTreeSet::from_iter(leases.iter().filter_map(|id| Stamp::of(tenant, *id)));
         if stamps.is_empty() {
-            return Err(MirrorError::NoMirror(tenant.to_string()));
+            return Err(match fence_revision(&etcd, tenant).await.map_err(MirrorError::Etcd)? {
+                Some(_) => MirrorError::TakenOver(tenant.to_string()),
+                None => MirrorError::NoMirror(tenant.to_string()),
+            });
         }
         leases.retain(|id| Stamp::of(tenant, *id).is_none());
         Ok(Replica { etcd, revision, stamps, leases })
@@ -139,6 +140,16 @@ impl Replica {
         let put = EtcdWrite::Put { key: FENCE_KEY.into(), value: Default::default(), lease: 0 };
         self.etcd.txn(guards, vec![put]).await.map_err(MirrorError::Etcd)?;
         Ok(())
+    }
+
+    /// Returns whether another connection leads to this same etcd. The id alone does not tell,
+    /// because a cell's `default` has the id of an etcd with the same flags.
+    pub(super) async fn is_same_as(&self, other: &Etcd) -> Result<bool, EtcdError> {
+        if other.cluster_id != self.etcd.cluster_id {
+            return Ok(false);
+        }
+        let leases = BTreeSet::from_iter(other.leases().await?);
+        Ok(self.stamps.iter().any(|stamp| leases.contains(&stamp.id)))
     }
 
     /// Fails if somebody else has written to the etcd.

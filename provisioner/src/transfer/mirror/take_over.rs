@@ -1,24 +1,20 @@
-//! Lets the etcd take over from a tenant whose cell lives.
+//! Lets the running etcd take over from a suspended tenant, so that the clients' revisions go on.
 //!
-//! 1. [`FallBack::check`] proves that the etcd has a state of this tenant, and can get the rest.
-//! 2. The caller suspends the tenant.
-//! 3. [`FallBack::finish`] waits for a running mirror, writes the rest, proves that both are equal,
-//!    and writes the fence. Then the leases get their true TTLs.
-//!
-//! The fence is the etcd's first revision of its own. So a repeated command knows by the fence's
+//! [`TakeOver::run`] waits for a running mirror, writes the rest, proves that both sides are equal,
+//! and writes the fence. Then the leases get their true TTLs. A repeated call knows by the fence's
 //! revision that only the leases are left.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1 as api;
 use tenure_archive::PastEnd;
 use tenure_etcd_client::mirroring::{EtcdGuard, EtcdWrite};
 use tenure_etcd_client::{Etcd, EtcdAddress, EtcdChange, UsersState};
+use tenure_storage::apply::SKIPPED_REVISIONS;
 use tenure_storage::key_value::KeyValue;
 use tenure_storage::{Auth, PastChange, Piece, Revision, TenantPhase};
 use tokio::sync::mpsc;
@@ -26,9 +22,11 @@ use tokio::time::{Instant, sleep};
 
 use super::compare::{Side, Users};
 use super::error::MirrorError;
+use super::fence::{FENCE_KEY, fence_revision};
 use super::leases;
-use super::replica::{FENCE_KEY, Replica, TXNS_TOGETHER_MAX, Waiting};
+use super::replica::{Replica, TXNS_TOGETHER_MAX, Waiting};
 use crate::cells::CellsError;
+use crate::fleet::hosted::stopped_because;
 use crate::fleet::{CellClient, retry};
 use crate::transfer::history::{HistorySource as _, LiveHistory};
 
@@ -39,11 +37,27 @@ const PIECES_AHEAD: usize = 8;
 const STILL_FOR: Duration = Duration::from_secs(2);
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
 
-/// A tenant in its cell, and the etcd that is to take over.
-pub struct FallBack<'a> {
-    pub cell: CellClient,
-    pub name: &'a str,
-    pub to: &'a EtcdAddress,
+/// A suspended tenant in its cell, and the etcd that is to take over.
+pub(super) struct TakeOver<'a> {
+    pub(super) cell: CellClient,
+    pub(super) name: &'a str,
+    pub(super) to: &'a EtcdAddress,
+}
+
+/// Returns the revision that a stopped tenant had before its cell skipped its commands.
+pub(super) fn revision_before_stop(tenant: &api::Tenant) -> Option<i64> {
+    stopped_because(tenant)?;
+    Some(revision_of(tenant) - i64::from(SKIPPED_REVISIONS)).filter(|before| *before > 0)
+}
+
+pub(super) fn revision_of(tenant: &api::Tenant) -> i64 {
+    tenant.usage.as_ref().map_or(0, |usage| usage.revision)
+}
+
+/// Returns whether this is the last revision that the tenant has served. A stop raises the
+/// revision and changes no key, so the one before the stop counts too.
+pub(super) fn is_last_of(tenant: &api::Tenant, revision: i64) -> bool {
+    revision == revision_of(tenant) || Some(revision) == revision_before_stop(tenant)
 }
 
 /// What a tenant has beside its changes.
@@ -53,25 +67,9 @@ struct TenantEnd {
     leases: BTreeMap<i64, i64>,
 }
 
-impl FallBack<'_> {
-    /// Changes nothing.
-    ///
-    /// # Errors
-    /// [`MirrorError`], if [`FallBack::finish`] would fail.
-    pub async fn check(&mut self) -> Result<(), MirrorError> {
-        if self.fenced().await?.is_some() {
-            return Ok(());
-        }
-        let replica = Replica::open(self.name, self.to).await?;
-        replica.try_a_large_txn().await?;
-        self.prove(&replica).await
-    }
-
+impl TakeOver<'_> {
     /// Returns the tenant's last revision, which the etcd has then. This can be repeated.
-    ///
-    /// # Errors
-    /// [`MirrorError`].
-    pub async fn finish(&mut self) -> Result<i64, MirrorError> {
+    pub(super) async fn run(&mut self) -> Result<i64, MirrorError> {
         let mut failures = 0;
         loop {
             // A mirror that was stalled may still write the last changes that it has received.
@@ -85,10 +83,11 @@ impl FallBack<'_> {
     }
 
     async fn try_to_finish(&mut self) -> Result<i64, MirrorError> {
-        let (etcd, end) = match self.fenced().await? {
-            Some((etcd, revision)) => (etcd, self.read(revision, None).await?),
+        let (etcd, last) = match self.fenced().await? {
+            Some(fenced) => fenced,
             None => self.complete_and_fence().await?,
         };
+        let end = self.end().await?;
 
         let hand_over = |(id, ttl_seconds)| leases::hand_over(&etcd, id, ttl_seconds);
         leases::for_each(end.leases, hand_over).await.map_err(MirrorError::Etcd)?;
@@ -97,21 +96,22 @@ impl FallBack<'_> {
         let all = etcd.leases().await.map_err(MirrorError::Etcd)?;
         leases::for_each(all, |id| leases::drop_if_unused(&etcd, id)).await.map_err(MirrorError::Etcd)?;
 
-        if end.past.end.compact_revision > 0 {
-            etcd.compact(end.past.end.compact_revision).await.map_err(MirrorError::Etcd)?;
+        let compacted = end.past.end.compact_revision.min(last);
+        if compacted > 0 {
+            etcd.compact(compacted).await.map_err(MirrorError::Etcd)?;
         }
-        Ok(end.past.end.revision)
+        Ok(last)
     }
 
     /// Waits until a running mirror has written what it has received. Two writers at once could
     /// create a key again that the other one has created and deleted.
     async fn await_mirror(&mut self) -> Result<(), MirrorError> {
-        let last = self.usage().await?.revision;
+        let tenant = self.tenant().await?;
         let etcd = Etcd::connect(self.to).await.map_err(MirrorError::Etcd)?;
         let mut seen = etcd.revision().await.map_err(MirrorError::Etcd)?;
         let mut seen_since = Instant::now();
 
-        while seen < last && seen_since.elapsed() < STILL_FOR {
+        while !is_last_of(&tenant, seen) && seen_since.elapsed() < STILL_FOR {
             sleep(LOOK_PERIOD).await;
             let revision = etcd.revision().await.map_err(MirrorError::Etcd)?;
             if revision != seen {
@@ -122,65 +122,82 @@ impl FallBack<'_> {
         Ok(())
     }
 
-    async fn complete_and_fence(&mut self) -> Result<(Etcd, TenantEnd), MirrorError> {
+    /// Returns the etcd, and the revision that its fence follows.
+    async fn complete_and_fence(&mut self) -> Result<(Etcd, i64), MirrorError> {
         self.await_mirror().await?;
-
         let mut replica = Replica::open(self.name, self.to).await?;
-        let end = self.read(replica.revision, Some(&mut replica)).await?;
-        // The profile is read after the changes, so a write may lie between the two.
-        let is_last = self.usage().await?.revision == end.past.end.revision;
-        if end.past.profile.phase != TenantPhase::Suspended || !is_last {
+        self.complete(&mut replica).await?;
+
+        let end = self.end().await?;
+        // The tenant is read after its profile, so that a write between the two shows.
+        let tenant = self.tenant().await?;
+        if end.past.profile.phase != TenantPhase::Suspended || revision_of(&tenant) != end.past.end.revision {
             return Err(MirrorError::Resumed);
         }
-        self.prove(&replica).await?;
-        replica.hold(end.leases.clone().into_iter().collect()).await?;
+        self.prove(&replica, &tenant, &end).await?;
+        replica.hold(end.leases.into_iter().collect()).await?;
         replica.check_revision().await?;
 
+        let last = replica.revision;
         let fence = EtcdWrite::Put { key: FENCE_KEY.into(), value: self.name.to_string().into(), lease: 0 };
-        let once = EtcdGuard::ChangedBefore(FENCE_KEY.into(), end.past.end.revision + 1);
+        let once = EtcdGuard::ChangedBefore(FENCE_KEY.into(), last + 1);
         let fenced_at = replica.etcd.txn(vec![once], vec![fence]).await.map_err(MirrorError::Etcd)?;
-        if fenced_at != Some(end.past.end.revision + 1) {
+        if fenced_at != Some(last + 1) {
             return Err(MirrorError::Overtaken);
         }
-        Ok((replica.etcd, end))
+        Ok((replica.etcd, last))
     }
 
-    /// Returns the etcd and the tenant's revision, if the etcd's fence follows that revision.
-    async fn fenced(&mut self) -> Result<Option<(Etcd, i64)>, MirrorError> {
-        let revision = self.usage().await?.revision;
-        let etcd = Etcd::connect(self.to).await.map_err(MirrorError::Etcd)?;
-        let from_fence = etcd.keys((FENCE_KEY.into(), Bytes::new()), 0, 1).await.map_err(MirrorError::Etcd)?;
-
-        let is_fence = |found: &EtcdChange| {
-            found.key == FENCE_KEY && found.value == self.name.as_bytes() && found.mod_revision == revision + 1
-        };
-        Ok(from_fence.iter().any(is_fence).then_some((etcd, revision)))
-    }
-
-    async fn usage(&mut self) -> Result<api::Usage, MirrorError> {
-        let cell = &mut self.cell;
-        let tenant = retry!(cell, cell.tenant(self.name).await)?;
-        let tenant = tenant.ok_or_else(|| CellsError::NoTenant(self.name.to_string()))?;
-        Ok(tenant.usage.unwrap_or_default())
-    }
-
-    /// Fails unless the etcd has the tenant's users, and its keys as they were at one revision.
-    async fn prove(&mut self, replica: &Replica) -> Result<(), MirrorError> {
+    /// Writes the changes that the etcd lacks.
+    async fn complete(&mut self, replica: &mut Replica) -> Result<(), MirrorError> {
+        let tenant = self.tenant().await?;
         let revision = replica.revision;
-        let usage = self.usage().await?;
+        if is_last_of(&tenant, revision) {
+            return Ok(());
+        }
+
+        let usage = tenant.usage.unwrap_or_default();
         if revision > usage.revision {
             return Err(MirrorError::Ahead { etcd: revision, tenant: usage.revision, key: None });
         }
         if revision < usage.compact_revision {
             return Err(MirrorError::Gap { etcd: revision, tenant: usage.compact_revision });
         }
+        self.read(revision, Some(replica)).await.map(drop)
+    }
 
-        let end = self.read(usage.revision, None).await?;
-        if users_of(end.past.end.auth) != Side::etcd(&replica.etcd).users().await? {
+    /// Returns the etcd and the tenant's last revision, if the etcd's fence follows that revision.
+    async fn fenced(&mut self) -> Result<Option<(Etcd, i64)>, MirrorError> {
+        let tenant = self.tenant().await?;
+        let etcd = Etcd::connect(self.to).await.map_err(MirrorError::Etcd)?;
+        let fenced_at = fence_revision(&etcd, self.name).await.map_err(MirrorError::Etcd)?;
+
+        let last = fenced_at.map(|revision| revision - 1).filter(|last| is_last_of(&tenant, *last));
+        Ok(last.map(|last| (etcd, last)))
+    }
+
+    async fn tenant(&mut self) -> Result<api::Tenant, MirrorError> {
+        let cell = &mut self.cell;
+        let tenant = retry!(cell, cell.tenant(self.name).await)?;
+        Ok(tenant.ok_or_else(|| CellsError::NoTenant(self.name.to_string()))?)
+    }
+
+    async fn end(&mut self) -> Result<TenantEnd, MirrorError> {
+        let tenant = self.tenant().await?;
+        self.read(revision_of(&tenant), None).await
+    }
+
+    /// Fails unless the etcd has the tenant's last revision, its users and its keys.
+    async fn prove(&mut self, replica: &Replica, tenant: &api::Tenant, end: &TenantEnd) -> Result<(), MirrorError> {
+        let revision = replica.revision;
+        if !is_last_of(tenant, revision) {
+            return Err(MirrorError::Gap { etcd: revision, tenant: revision_of(tenant) });
+        }
+        if users_of(end.past.end.auth.clone()) != Side::etcd(&replica.etcd).users().await? {
             return Err(MirrorError::Users);
         }
 
-        let request = api::HashTenantRequest { name: self.name.to_string(), revision };
+        let request = api::HashTenantRequest { name: self.name.to_string(), revision: revision_of(tenant) };
         let cell = &mut self.cell;
         let expected = async { retry!(cell.hash_tenant(request.clone())) };
         let (expected, found) = tokio::join!(expected, hash_of_keys(&replica.etcd, revision));

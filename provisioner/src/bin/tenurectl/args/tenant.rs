@@ -156,6 +156,10 @@ pub(crate) enum TenantCommands {
         /// them deletes them then.
         #[arg(long)]
         accept_loss: bool,
+        /// Resumes a tenant although an etcd has taken over from it. The tenant lacks what was
+        /// written to that etcd, so stop the etcd's clients first.
+        #[arg(long, conflicts_with = "stopped")]
+        end_fall_back: bool,
     },
     /// Refuses the requests that make a tenant grow.
     ///

@@ -95,13 +95,6 @@ impl FromAccessArgs {
         let user = user_of("--from-user", self.from_user.as_deref())?;
         Ok(EtcdAddress { endpoints, tls, user })
     }
-
-    /// Returns the tenant that `--from-cert` names. The connection says why a file cannot be read.
-    pub(crate) fn certified_tenant(&self) -> Option<String> {
-        let chain = tenure_x509::files::certificates(self.from_cert.as_deref()?).ok()?;
-        let certificate = tenure_x509::Certificate::read(chain.first()?).ok()?;
-        certificate.uris().find_map(|uri| uri.strip_prefix(tenure_admin_api::TENANT_URI_PREFIX)).map(str::to_string)
-    }
 }
 
 /// Returns the name and the password in the value of a flag.

@@ -12,6 +12,7 @@ use tenure_provisioner::past::PastError;
 use tenure_provisioner::transfer::TransferError;
 use tenure_provisioner::transfer::mirror::MirrorError;
 
+use crate::commands::fall_back::RestartLeft;
 use crate::commands::lockout::Lockout;
 use crate::target::Mistake;
 
@@ -48,6 +49,7 @@ fn kind_of(cause: &(dyn Error + 'static)) -> FailureKind {
     {
         FailureKind::Invalid
     } else if cause.is::<Lockout>()
+        || cause.is::<RestartLeft>()
         || matches!(cause.downcast_ref(), Some(InitError::Exists(_)))
         || matches!(cause.downcast_ref(), Some(CredentialsError::Exists(..)))
     {

@@ -8,7 +8,9 @@ mod clients;
 mod cluster_version;
 mod credentials;
 mod discover;
+mod etcd_start;
 pub(crate) mod exit;
+mod fall_back;
 mod going_back;
 mod into_etcd;
 mod lockout;
@@ -40,6 +42,7 @@ use tenure_provisioner::transfer::TransferError;
 
 use crate::args::past::PastCommands;
 use crate::args::{BackupCommands, CellCommands, Cli, Commands, TenantCommands};
+use crate::commands::stopped::Consent;
 use crate::discovery;
 
 /// Runs the command that the command line names.
@@ -208,8 +211,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<()> {
             }
             TenantCommands::Labels { name, labels } => tenant::labels(target, format, name, labels).await,
             TenantCommands::Suspend { name } => tenant::suspend(target, format, name).await,
-            TenantCommands::Resume { name: Some(name), accept_loss, .. } => {
-                stopped::resume(target, format, &name, accept_loss).await
+            TenantCommands::Resume { name: Some(name), accept_loss, end_fall_back, .. } => {
+                stopped::resume(target, format, &name, Consent { accept_loss, end_fall_back }).await
             }
             TenantCommands::Resume { name: None, accept_loss, .. } => {
                 stopped::resume_stopped(target, format, accept_loss).await

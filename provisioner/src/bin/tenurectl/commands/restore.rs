@@ -5,7 +5,8 @@ use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_archive::Until;
 use tenure_provisioner::fleet::CellClient;
-use tenure_provisioner::output::{Format, moment, table};
+use tenure_provisioner::fleet::hosted::{Loss, has_fallen_back};
+use tenure_provisioner::output::{Format, moment, state, table};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::import::{self, EtcdSource};
 use tenure_provisioner::transfer::restore::procedure::{
@@ -15,6 +16,7 @@ use tenure_provisioner::transfer::{NewTenant, TransferError, is_empty};
 
 use crate::args::{ImportArgs, LimitArgs, RestoreArgs};
 use crate::commands::backup::store;
+use crate::commands::fall_back::{end_record, has_taken_over};
 use crate::commands::going_back::{GoingBack, once_restored};
 use crate::commands::print::{print_as, print_tenant, warn_of_quota};
 use crate::commands::tenant::{home_of_new, read_labels};
@@ -163,13 +165,22 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
         let address = args.from_access.address(args.from)?;
         let spool = args.spool.unwrap_or_else(std::env::temp_dir);
         let source =
-            EtcdSource::connect(address, args.selection.read(), args.selection.allow_unreadable_values, spool).await?;
+            EtcdSource::connect(address.clone(), args.selection.read(), args.selection.allow_unreadable_values, spool)
+                .await?;
         let source = source.allow_several_control_planes(args.selection.allow_several_control_planes);
 
         let Home { mut cell, replaced } = home(target, &name, args.replace).await?;
         let new = new_tenant(&name, &args.limits, &args.labels, replaced.is_some())?;
         let silence = if args.cut_over { Some(args.silence) } else { None };
-        let tenant = import::import(&mut cell, new, source, silence, !args.replace, &terminal).await?;
+        let is_return = replaced.as_ref().is_some_and(has_fallen_back) && has_taken_over(&address, &name).await?;
+
+        let mut tenant = import::import(&mut cell, new, source, silence, !args.replace, &terminal).await?;
+        if is_return {
+            match end_record(&mut cell, &name).await {
+                Ok(changed) => tenant = changed,
+                Err(error) => eprintln!("tenurectl: warning: the cell still records the fall-back: {error}"),
+            }
+        }
         anyhow::Ok((cell, tenant))
     };
 
@@ -183,12 +194,35 @@ pub(super) async fn import(target: &Target, format: Format, name: String, args: 
     if tenant.usage.as_ref().is_some_and(|usage| usage.keys == 0) {
         eprintln!("tenurectl: warning: {name:?} has no keys: check --from and --prefix before a client uses it");
     }
-    eprintln!(
-        "tenurectl: {name:?} is open, and nothing may write its keys in the old etcd any more. Next: start the \
-         clients with the flags in DIR/apiserver-flags. If you have no credentials yet: tenurectl tenant credentials \
-         {name} --out DIR"
-    );
+    match step_to_open(&tenant) {
+        None => eprintln!(
+            "tenurectl: {name:?} is open, and nothing may write its keys in the old etcd any more. Next: start the \
+             clients with the flags in DIR/apiserver-flags. If you have no credentials yet: tenurectl tenant \
+             credentials {name} --out DIR"
+        ),
+        Some(step) => eprintln!(
+            "tenurectl: {name:?} has the etcd's data, and nothing may write its keys in that etcd any more. {step}. \
+             Then start the clients with the flags in DIR/apiserver-flags"
+        ),
+    }
     print_tenant(format, &cell.cell, Some(tenant))
+}
+
+/// Returns what keeps the clients of an imported tenant out. An import lifts no suspension.
+fn step_to_open(tenant: &api::Tenant) -> Option<String> {
+    if tenant.state() == api::State::Active {
+        return None;
+    }
+
+    let mut command = format!("tenurectl tenant resume {}", tenant.name);
+    if has_fallen_back(tenant) {
+        command += " --end-fall-back";
+    }
+    // The restore that a refusal would advise would replace the imported data.
+    if Loss::of(&tenant.labels).is_some() {
+        command += " --accept-loss";
+    }
+    Some(format!("The tenant is still {}: to let its clients in, run {command}", state(tenant.state())))
 }
 
 async fn open_copy(target: &Target, format: Format, name: String, may_replace: bool) -> anyhow::Result<()> {
@@ -207,10 +241,15 @@ async fn open_copy(target: &Target, format: Format, name: String, may_replace: b
         }
 
         let tenant = import::open_copy(&mut cell, copy).await?;
+        let step = step_to_open(&tenant);
+        let has = if step.is_none() { "is open, with" } else { "is written, with" };
         eprintln!(
-            "tenurectl: {name:?} is open, with {keys} keys up to revision {revision} of the source, and without users. \
-             Keys are missing unless the import had caught up. Restart its controllers, because they may know later writes"
+            "tenurectl: {name:?} {has} {keys} keys up to revision {revision} of the source, and without users. Keys are \
+             missing unless the import had caught up. Restart its controllers, because they may know later writes"
         );
+        if let Some(step) = step {
+            eprintln!("tenurectl: {step}");
+        }
         return print_tenant(format, &cell.cell, Some(tenant));
     }
     bail!(TransferError::NoImport(name))

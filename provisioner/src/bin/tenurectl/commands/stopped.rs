@@ -2,20 +2,30 @@
 
 use anyhow::bail;
 use serde_json::{Value, json};
+use tenure_admin_api::fallen_back;
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{CellsError, Reached};
 use tenure_provisioner::fleet::blockage;
-use tenure_provisioner::fleet::hosted::{LOSS_LABELS, Loss, RESTRICTED_LABEL, stopped_because};
+use tenure_provisioner::fleet::hosted::{LOSS_LABELS, Loss, RESTRICTED_LABEL, has_fallen_back, stopped_because};
 use tenure_provisioner::fleet::placement::has_left;
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, tenant_row};
+use tonic::Status;
 
+use crate::commands::fall_back::end_record;
 use crate::commands::print::{print_as, print_tenant};
 use crate::commands::tenant::write_state;
 use crate::target::{Answering, Target, complete};
 
-pub(crate) async fn resume(target: &Target, format: Format, name: &str, accept_loss: bool) -> anyhow::Result<()> {
+/// What the administrator has agreed to.
+#[derive(Clone, Copy)]
+pub(crate) struct Consent {
+    pub(crate) accept_loss: bool,
+    pub(crate) end_fall_back: bool,
+}
+
+pub(crate) async fn resume(target: &Target, format: Format, name: &str, consent: Consent) -> anyhow::Result<()> {
     let (mut cell, tenant) = target.tenant(name).await?;
-    let resumed = resume_one(&mut cell, &tenant, accept_loss).await?;
+    let resumed = resume_one(&mut cell, &tenant, consent).await?;
     print_tenant(format, &cell.cell, resumed)
 }
 
@@ -31,7 +41,7 @@ pub(crate) async fn resume_stopped(target: &Target, format: Format, accept_loss:
         tenants.retain(|tenant| stopped_because(tenant).is_some() && !has_left(tenant));
 
         for tenant in tenants {
-            if tenant.labels.contains_key(RESTRICTED_LABEL) {
+            if tenant.labels.contains_key(RESTRICTED_LABEL) && !has_fallen_back(&tenant) {
                 let name = &tenant.name;
                 eprintln!(
                     "tenurectl: {name:?} stays stopped, because somebody has also suspended it or made it read-only: to \
@@ -41,7 +51,7 @@ pub(crate) async fn resume_stopped(target: &Target, format: Format, accept_loss:
                 continue;
             }
 
-            match resume_one(&mut cell, &tenant, accept_loss).await {
+            match resume_one(&mut cell, &tenant, Consent { accept_loss, end_fall_back: false }).await {
                 Ok(resumed) => {
                     let resumed = resumed.unwrap_or_default();
                     rows.push(tenant_row(&cell.cell.name, &resumed));
@@ -63,18 +73,36 @@ pub(crate) async fn resume_stopped(target: &Target, format: Format, accept_loss:
     complete(missing)
 }
 
-/// The cell refuses to resume a tenant while it has the labels of a loss.
+/// The cell refuses to resume a tenant while it has the labels of a loss or of a fall-back.
 async fn resume_one(
     cell: &mut Reached,
     tenant: &api::Tenant,
-    accept_loss: bool,
+    consent: Consent,
 ) -> Result<Option<api::Tenant>, CellsError> {
     let name = tenant.name.clone();
-    if accept_loss && let Some(loss) = Loss::of(&tenant.labels) {
+    // Members of 0.5.0 and before do not know that label.
+    if has_fallen_back(tenant) && !consent.end_fall_back {
+        return Err(cell.cell.call_error(Status::failed_precondition(fallen_back(&name))));
+    }
+
+    let loss = Loss::of(&tenant.labels);
+    if consent.accept_loss
+        && let Some(loss) = &loss
+    {
         let remove_labels = LOSS_LABELS.map(str::to_string).into();
         let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
         cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
         eprintln!("tenurectl: {name:?} goes on although {}: restart its controllers", loss.amount());
+    }
+
+    if has_fallen_back(tenant) {
+        // The record must stay if the cell is going to refuse.
+        if let Some(loss) = loss.filter(|_| !consent.accept_loss) {
+            let text = format!("tenant {name:?} is not resumed, because {}", loss.describe(&name, &name));
+            return Err(cell.cell.call_error(Status::failed_precondition(text)));
+        }
+        end_record(cell, &name).await?;
+        eprintln!("tenurectl: {name:?} goes on without the etcd's writes: stop that etcd, and restart the controllers");
     }
     write_state(cell, name, State::Active).await
 }

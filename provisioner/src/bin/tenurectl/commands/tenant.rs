@@ -10,7 +10,8 @@ use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
 use tenure_provisioner::fleet::hosted::{
-    OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, RESTRICTED_LABEL, is_suspended_by_hand, stopped_because,
+    OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, RESTRICTED_LABEL, has_fallen_back, is_suspended_by_hand,
+    stopped_because,
 };
 use tenure_provisioner::fleet::labels::warning_of;
 use tenure_provisioner::fleet::member_problems::DiskRoom;
@@ -114,7 +115,19 @@ async fn home_in(target: &Target, wanted: &str, name: &str) -> anyhow::Result<Re
 
 pub(crate) async fn get(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
     let (cell, tenant) = target.tenant(name).await?;
+    explain_suspension(&tenant);
     print_tenant(format, &cell.cell, Some(tenant))
+}
+
+/// Says why a tenant is suspended, unless a person has simply suspended it. Scripts read the
+/// table's state, so that has one word for all suspensions.
+fn explain_suspension(tenant: &api::Tenant) {
+    let name = &tenant.name;
+    if has_fallen_back(tenant) {
+        eprintln!("tenurectl: {name:?} has fallen back to an etcd: see way-back.md");
+    } else if stopped_because(tenant).is_some() {
+        eprintln!("tenurectl: {name:?} is suspended because its cell has stopped it: see tenurectl check");
+    }
 }
 
 pub(crate) async fn list(target: &Target, format: Format, labels: &[String], deleting: bool) -> anyhow::Result<()> {
@@ -126,6 +139,7 @@ pub(crate) async fn list(target: &Target, format: Format, labels: &[String], del
     for mut cell in reached {
         let request = api::ListTenantsRequest { labels: labels.clone(), deleting, ..Default::default() };
         for tenant in &cell.tenants(request).await? {
+            explain_suspension(tenant);
             rows.push(tenant_row(&cell.cell.name, tenant));
             all.push(output::tenant(&cell.cell.name, tenant));
         }
@@ -237,8 +251,13 @@ const OPERATOR_CHANGE: Duration = Duration::from_secs(1);
 
 const SUSPEND_ATTEMPTS: usize = 10;
 
-/// Suspends a tenant, and does so again if a change by the operator has crossed that.
 pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
+    let (cell, suspended) = write_suspension(target, name).await?;
+    print_tenant(format, &cell.cell, suspended)
+}
+
+/// Suspends a tenant, and does so again if a change by the operator has crossed that.
+pub(super) async fn write_suspension(target: &Target, name: String) -> anyhow::Result<(Reached, Option<api::Tenant>)> {
     let (mut cell, mut tenant) = target.tenant(&name).await?;
     // `resume --stopped` must not lift this suspension.
     if stopped_because(&tenant).is_some() && !tenant.labels.contains_key(RESTRICTED_LABEL) {
@@ -257,13 +276,13 @@ pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> an
 
         let changed = write_state(&mut cell, name.clone(), State::Suspended).await?;
         if !tenant.labels.contains_key(OBJECT_NAME_LABEL) {
-            return print_tenant(format, &cell.cell, changed);
+            return Ok((cell, changed));
         }
 
         tokio::time::sleep(OPERATOR_CHANGE).await;
         (cell, tenant) = target.tenant(&name).await?;
         if is_suspended_by_hand(&tenant) {
-            return print_tenant(format, &cell.cell, Some(tenant));
+            return Ok((cell, Some(tenant)));
         }
     }
     bail!(

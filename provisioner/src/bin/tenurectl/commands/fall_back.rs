@@ -1,0 +1,239 @@
+//! `tenant mirror --fall-back`, and the cell's record of it.
+//!
+//! What must hold: without `--without-cell`, the command succeeds only if the etcd serves.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use tenure_admin_api::FALLEN_BACK_LABEL;
+use tenure_admin_api::v1 as api;
+use tenure_etcd_client::{Etcd, EtcdAddress, EtcdError};
+use tenure_provisioner::cells::{CellsError, Reached, find};
+use tenure_provisioner::fleet::hosted::{Loss, has_fallen_back};
+use tenure_provisioner::fleet::{FailureKind, Residence};
+use tenure_provisioner::output::{Format, moment, printable};
+use tenure_provisioner::transfer::mirror::{FallBack, FallBackEnd, MirrorError, MirrorFile, fence_revision, rescue};
+use tenure_units::without_passwords;
+
+use crate::args::MirrorArgs;
+use crate::commands::etcd_start::{data_dir_of, print_start};
+use crate::commands::print::print_tenant;
+use crate::commands::tenant::write_suspension;
+use crate::target::Target;
+
+const UNCHANGED: &str = "nothing is changed";
+
+/// The fall-back has done all that it can without the etcd's owner.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "one step is left, and the etcd refuses writes until then. Stop the etcd and the mirror, keep the etcd's data \
+     directory, and start the etcd with the printed commands and its other flags. Then repeat this command, to confirm"
+)]
+pub(crate) struct RestartLeft;
+
+pub(super) async fn run(target: &Target, format: Format, name: &str, args: &MirrorArgs) -> anyhow::Result<()> {
+    let path = free_path(name);
+    let fall_back = FallBack { name, to: &args.etcd()?, path: &path };
+
+    let (cell, tenant) = match find_served(target, name).await {
+        Ok(found) => found,
+        Err(unreached) => return beside_lost_cell(format, &fall_back, args, unreached).await,
+    };
+    fall_back.check(&tenant).await.context(UNCHANGED)?;
+
+    let has_served = tenant.state() != api::State::Suspended;
+    let (cell, tenant) = close(&target.narrowed(&cell.cell), cell, tenant).await?;
+    let end = fall_back.finish(cell.clone().into()).await.with_context(|| {
+        format!(
+            "{name:?} is suspended, and the fall-back is unfinished: repeat the command. If no client uses the etcd, \
+             tenurectl tenant resume {name} --end-fall-back gives up"
+        )
+    })?;
+
+    if let Some(loss) = Loss::of(&tenant.labels) {
+        say(&format!("warning: in the cell, {}. tenurectl check says who else may have them", loss.amount()));
+    }
+    if has_served && matches!(end, FallBackEnd::HadTakenOver) {
+        say(&format!("warning: {name:?} is suspended only now. The etcd lacks what the tenant has taken meanwhile"));
+    }
+    report(format, &fall_back, end)?;
+    print_tenant(format, &cell.cell, Some(tenant))
+}
+
+pub(super) async fn without_cell(format: Format, name: &str, to: &EtcdAddress, path: &Path) -> anyhow::Result<()> {
+    let file = rescue(name, to, path).await?;
+    warn_of_missing(file);
+    say(
+        "the etcd refuses writes now, because it would repeat revisions. Stop it and the mirror, and start it with these \
+         commands and its other flags. Then give the clients its address, and restart the controllers. If the cell \
+         answers, now or later, repeat the command without --without-cell, which suspends the tenant",
+    );
+    print_start(format, path, file)
+}
+
+/// Returns a file in this directory that no earlier fall-back has used.
+fn free_path(name: &str) -> PathBuf {
+    let mut number = 1;
+    loop {
+        let path = PathBuf::from(format!("{name}-fall-back-{number}.db"));
+        if !path.exists() && !data_dir_of(&path).exists() {
+            return path;
+        }
+        number += 1;
+    }
+}
+
+/// Another cell that is away is no obstacle, because only one cell serves a tenant.
+async fn find_served(target: &Target, name: &str) -> anyhow::Result<(Reached, api::Tenant)> {
+    let (cell, tenant) = find(target.reached().await?.reached, name).await?;
+    if !Residence::of(&tenant).is_served() {
+        bail!(CellsError::NoTenant(name.to_string()));
+    }
+    Ok((cell, tenant))
+}
+
+/// Suspends the tenant, and records why. The record comes first, so that no suspension lacks it.
+///
+/// A cell refuses both for a tenant whose settings it cannot decode, but has stopped that tenant.
+async fn close(target: &Target, mut cell: Reached, tenant: api::Tenant) -> anyhow::Result<(Reached, api::Tenant)> {
+    let name = tenant.name.clone();
+    if !has_fallen_back(&tenant) {
+        let labels = HashMap::from([(FALLEN_BACK_LABEL.to_string(), moment(chrono::Utc::now().timestamp_millis()))]);
+        let request = api::UpdateTenantRequest { name: name.clone(), labels, ..Default::default() };
+        match update(&mut cell, request).await {
+            Ok(_) => {}
+            Err(error) if error.is_retryable() => return Err(error).context("repeat the command"),
+            Err(error) => say(&format!("warning: the fall-back is not recorded, so never resume {name:?}: {error}")),
+        }
+    }
+
+    match write_suspension(target, name.clone()).await {
+        Ok((cell, suspended)) => Ok((cell, suspended.unwrap_or(tenant))),
+        Err(_) if tenant.state() == api::State::Suspended => Ok((cell, tenant)),
+        Err(error) => Err(error.context(format!("{name:?} may not be suspended yet: repeat the command"))),
+    }
+}
+
+/// Goes on with what the etcd has, unless the fault may lie only in the way to the cell.
+async fn beside_lost_cell(
+    format: Format,
+    fall_back: &FallBack<'_>,
+    args: &MirrorArgs,
+    unreached: anyhow::Error,
+) -> anyhow::Result<()> {
+    let name = fall_back.name;
+    let refusal = |why: &str| format!("{UNCHANGED}, because {why} (--without-cell FILE takes the etcd as it is)");
+    let is_lost =
+        |error: &CellsError| matches!(error, CellsError::NoTenant(_)) || error.kind() == FailureKind::Unavailable;
+    if !unreached.downcast_ref().is_some_and(is_lost) {
+        return Err(unreached.context(refusal("the cell was not asked")));
+    }
+
+    let from = args.with_endpoints(args.tenant_access()?).context(UNCHANGED)?;
+    if from.endpoints.is_empty() {
+        return Err(unreached.context(refusal("only --credentials would show whether the tenant still serves")));
+    }
+    if serves(&from).await.context(UNCHANGED)? {
+        return Err(unreached.context(refusal("the tenant serves its clients, so get access to its cell first")));
+    }
+
+    let because = format!("the tenant serves no client, and no cell answers for it: {unreached}");
+    let end = fall_back.finish_without_cell(because).await?;
+    say(&format!(
+        "warning: no cell has recorded the fall-back. If {name:?} comes back, repeat this command at once, so that the \
+         tenant is suspended"
+    ));
+    report(format, fall_back, end)
+}
+
+/// Returns whether any member answers a client's read.
+async fn serves(tenant: &EtcdAddress) -> Result<bool, MirrorError> {
+    let read = |endpoint: &String| {
+        let member = EtcdAddress { endpoints: vec![endpoint.clone()], ..tenant.clone() };
+        async move { Etcd::connect_as_mirror(&member).await?.revision().await }
+    };
+
+    let mut has_answered = false;
+    for answer in futures::future::join_all(tenant.endpoints.iter().map(read)).await {
+        match answer {
+            Ok(_) => has_answered = true,
+            Err(error) if error.may_pass() => {}
+            Err(error) => return Err(MirrorError::Tenant(error)),
+        }
+    }
+    Ok(has_answered)
+}
+
+/// Says what the etcd has, and what comes next. Fails while the etcd does not serve.
+fn report(format: Format, fall_back: &FallBack<'_>, end: FallBackEnd) -> anyhow::Result<()> {
+    let name = fall_back.name;
+    let file = match end {
+        FallBackEnd::TookOver { revision } => {
+            say(&format!(
+                "the etcd has taken over, with all writes of {name:?} up to its last revision {revision}. Next: give the \
+                 clients the etcd's address, and stop the mirror"
+            ));
+            return Ok(());
+        }
+        FallBackEnd::HadTakenOver => {
+            say(&format!(
+                "the etcd has taken over from {name:?}, and serves. Next: give the clients the etcd's address, and \
+                 restart the controllers"
+            ));
+            return Ok(());
+        }
+        FallBackEnd::RestartOnTenant { file, because } => {
+            say(&format!("the running etcd cannot take over, because {because}"));
+            say(&format!(
+                "{} has all that the tenant has. Writes that only the etcd has, as after a restore of the tenant, are \
+                 not in that file. To take the etcd's data instead, add --without-cell FILE",
+                fall_back.path.display()
+            ));
+            file
+        }
+        FallBackEnd::RestartOnEtcd { file, because } => {
+            say(&format!("{} has the etcd's own data, because {because}", fall_back.path.display()));
+            warn_of_missing(file);
+            file
+        }
+    };
+    print_start(format, fall_back.path, file)?;
+    bail!(RestartLeft)
+}
+
+fn warn_of_missing(file: MirrorFile) {
+    let complete_at = moment(file.complete_seconds * 1_000);
+    if file.has_differed {
+        say(&format!(
+            "warning: the mirror had stopped because this etcd differs from the tenant. So earlier data may be wrong \
+             too, and any write after {complete_at} may be missing. Prefer a backup of the cell"
+        ));
+    } else {
+        say(&format!(
+            "warning: all writes after revision {} are missing, if there were any. Those were made after {complete_at}, \
+             and a backup of the cell may have some of them",
+            file.revision
+        ));
+    }
+}
+
+fn say(text: &str) {
+    eprintln!("tenurectl: {}", printable(&without_passwords(text)));
+}
+
+/// Returns whether an etcd has taken over from a tenant of this name.
+pub(super) async fn has_taken_over(etcd: &EtcdAddress, name: &str) -> Result<bool, EtcdError> {
+    Ok(fence_revision(&Etcd::connect(etcd).await?, name).await?.is_some())
+}
+
+/// Removes the record of a fall-back, and returns the tenant.
+pub(super) async fn end_record(cell: &mut Reached, name: &str) -> Result<api::Tenant, CellsError> {
+    let remove_labels = vec![FALLEN_BACK_LABEL.to_string()];
+    update(cell, api::UpdateTenantRequest { name: name.to_string(), remove_labels, ..Default::default() }).await
+}
+
+async fn update(cell: &mut Reached, request: api::UpdateTenantRequest) -> Result<api::Tenant, CellsError> {
+    let changed = cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
+    Ok(changed.into_inner().tenant.unwrap_or_default())
+}
