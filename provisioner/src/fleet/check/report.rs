@@ -21,7 +21,7 @@ use crate::fleet::cell::{Cell, Reached};
 use crate::fleet::client_list::ClientList;
 use crate::fleet::error::CellsError;
 use crate::fleet::features::{CellFeatures, cell_status, empty_if_unknown};
-use crate::fleet::hosted::{Loss, STOPPED_LABEL, stopped_because};
+use crate::fleet::hosted::{Loss, STOPPED_LABEL, has_fallen_back, stopped_because};
 use crate::fleet::lockout::is_ca;
 use crate::fleet::member_problems::MemberProblems;
 use crate::fleet::members::{Members, connections, is_without_backup};
@@ -435,6 +435,16 @@ impl CellReport {
             let remedy = format!("tenurectl tenant move {name} --to-cell {}", shell_word(&self.name));
             let what = format!("the move of {name:?} into this cell is unfinished");
             self.diagnoses.push(Diagnosis::problem("transfer", what, remedy).with(Effect::Fixes));
+        }
+        if has_fallen_back(tenant) {
+            let is_open = tenant.state() != api::State::Suspended;
+            let what = if is_open {
+                format!("{name:?} serves, although an etcd has taken over from it: see way-back.md")
+            } else {
+                format!("{name:?} has fallen back to an etcd: come in again as in way-back.md, or delete the tenant")
+            };
+            let remedy = self.command(&format!("tenant get {name}"));
+            self.diagnoses.push(Diagnosis::new("fall-back", is_open, what, remedy));
         }
         if let Some(cause) = stopped_because(tenant) {
             let what = format!("{name:?} is stopped, because {cause}: bring it back as in stopped-tenant.md");
