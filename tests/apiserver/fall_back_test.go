@@ -332,8 +332,10 @@ func (p *pilot) fallBack(day badDay) {
 	t := p.t
 	printed, said, err := p.try(p.fromPage("--fall-back"))
 	t.Log(said, printed)
-	harness.Equal(t, "it says "+day.says, strings.Contains(said, day.says), true)
-	harness.Equal(t, "a step is left", err != nil && strings.Contains(said, "one step is left"), day.restarts)
+	isStepLeft := err != nil && strings.Contains(said, "one step is left")
+	if !strings.Contains(said, day.says) || isStepLeft != day.restarts {
+		t.Fatalf("want %q, and a step that is left only if the etcd restarts (%v)", day.says, day.restarts)
+	}
 	if !day.restarts {
 		harness.Must(t, err)
 		return

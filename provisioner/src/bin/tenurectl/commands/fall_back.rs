@@ -124,21 +124,27 @@ async fn beside_lost_cell(
 ) -> anyhow::Result<()> {
     let name = fall_back.name;
     let refusal = |why: &str| format!("{UNCHANGED}, because {why} (--without-cell FILE takes the etcd as it is)");
-    let is_lost =
-        |error: &CellsError| matches!(error, CellsError::NoTenant(_)) || error.kind() == FailureKind::Unavailable;
-    if !unreached.downcast_ref().is_some_and(is_lost) {
+    let cause = unreached.downcast_ref::<CellsError>();
+    let is_unknown = matches!(cause, Some(CellsError::NoTenant(_)));
+    if !is_unknown && cause.is_none_or(|error| error.kind() != FailureKind::Unavailable) {
         return Err(unreached.context(refusal("the cell was not asked")));
     }
 
-    let from = args.with_endpoints(args.tenant_access()?).context(UNCHANGED)?;
+    let unproven = "only the tenant's credentials would show whether it still serves";
+    let from = args.with_endpoints(args.tenant_access()?).with_context(|| refusal(unproven))?;
     if from.endpoints.is_empty() {
-        return Err(unreached.context(refusal("only --credentials would show whether the tenant still serves")));
+        return Err(unreached.context(refusal(&format!("{unproven}: add --credentials DIR"))));
     }
-    if serves(&from).await.context(UNCHANGED)? {
-        return Err(unreached.context(refusal("the tenant serves its clients, so get access to its cell first")));
+    match serves(&from).await {
+        Ok(true) => return Err(unreached.context(refusal("the tenant serves its clients: get access to its cell"))),
+        Ok(false) => {}
+        // A cell denies every request for a tenant that it lacks.
+        Err(EtcdError::Call { .. }) if is_unknown => {}
+        Err(error) => return Err(MirrorError::Tenant(error)).context(refusal(unproven)),
     }
 
-    let because = format!("the tenant serves no client, and no cell answers for it: {unreached}");
+    say(&format!("warning: {unreached}"));
+    let because = "the tenant serves no client, and no cell answers for it".to_string();
     let end = fall_back.finish_without_cell(because).await?;
     say(&format!(
         "warning: no cell has recorded the fall-back. If {name:?} comes back, repeat this command at once, so that the \
@@ -148,21 +154,17 @@ async fn beside_lost_cell(
 }
 
 /// Returns whether any member answers a client's read.
-async fn serves(tenant: &EtcdAddress) -> Result<bool, MirrorError> {
+async fn serves(tenant: &EtcdAddress) -> Result<bool, EtcdError> {
     let read = |endpoint: &String| {
         let member = EtcdAddress { endpoints: vec![endpoint.clone()], ..tenant.clone() };
         async move { Etcd::connect_as_mirror(&member).await?.revision().await }
     };
 
-    let mut has_answered = false;
-    for answer in futures::future::join_all(tenant.endpoints.iter().map(read)).await {
-        match answer {
-            Ok(_) => has_answered = true,
-            Err(error) if error.may_pass() => {}
-            Err(error) => return Err(MirrorError::Tenant(error)),
-        }
+    let answers = futures::future::join_all(tenant.endpoints.iter().map(read)).await;
+    if answers.iter().any(Result::is_ok) {
+        return Ok(true);
     }
-    Ok(has_answered)
+    answers.into_iter().filter_map(Result::err).find(|error| !error.may_pass()).map_or(Ok(false), Err)
 }
 
 /// Says what the etcd has, and what comes next. Fails while the etcd does not serve.
