@@ -72,17 +72,19 @@ async fn a_new_cell_of_several_rises_by_itself() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_is_too_new_is_refused_at_every_start() {
+#[test]
+fn a_store_that_is_too_new_is_refused_at_every_start() {
     let dir = tempfile::tempdir().unwrap();
-    let cell = Cell::open(CellConfig::new(dir.path())).await.unwrap();
-    let raise = Command::RaiseRules { number: NEWEST.number() + 1, members: vec![cell.member_id()] };
-    cell.tenant("default").unwrap().propose(raise).await.unwrap_err();
-    cell.stop().await;
+    // The end of this runtime ends the tasks of the cell that has failed.
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let cell = Cell::open(CellConfig::new(dir.path())).await.unwrap();
+        let raise = Command::RaiseRules { number: NEWEST.number() + 1, members: vec![cell.member_id()] };
+        cell.tenant("default").unwrap().propose(raise).await.unwrap_err();
+    });
 
-    for _ in 0..4 {
-        let error = Tenure::builder(&dir).start().await.unwrap_err();
-        assert_eq!(error.end(), Some(End::Refused), "{error}");
+    for start in 0..4 {
+        let error = futures::executor::block_on(Tenure::builder(&dir).start()).unwrap_err();
+        assert_eq!(error.end(), Some(End::Refused), "start {start}: {error}");
         assert!(error.to_string().contains("lower_cluster_version"), "{error}");
     }
 }
