@@ -216,6 +216,7 @@ mod majority;
 mod member_thread;
 mod members;
 mod mirror;
+mod parked;
 mod running;
 mod session;
 mod sources;

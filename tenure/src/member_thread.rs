@@ -28,6 +28,7 @@ use crate::cluster_version::say_if_held;
 use crate::ends;
 use crate::error::{End, Error, ErrorKind, Result};
 use crate::majority::await_own_copy;
+use crate::parked::ParkedCalls;
 use crate::waits::{self, saying_why};
 
 /// Workers of a member without network clients. The host's own threads do most of a call.
@@ -56,6 +57,7 @@ static HOST_EXITS: AtomicBool = AtomicBool::new(false);
 pub(crate) struct Parts {
     pub(crate) cell: Cell,
     pub(crate) services: InProcess,
+    pub(crate) parked: Arc<ParkedCalls>,
     runtime: Handle,
 }
 
@@ -210,7 +212,12 @@ impl MemberThread {
         let cell = services.cell().clone();
         self.member_id.get_or_init(|| cell.member_id());
         self.addresses.get_or_init(|| services.addresses.clone());
-        *self.parts.write() = Some(Parts { cell, services: services.clone(), runtime: Handle::current() });
+
+        // A member without a majority is published twice, and calls may wait in between.
+        self.parts.write().get_or_insert_with(|| {
+            let runtime = Handle::current();
+            Parts { cell, services: services.clone(), parked: ParkedCalls::new(runtime.clone()), runtime }
+        });
         let _ = self.serves.set(());
     }
 

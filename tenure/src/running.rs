@@ -1,8 +1,8 @@
 //! The member that all handles share, and how a call gets from the host to it.
 //!
 //! A call begins on the host's thread, so a get at a member that is alone needs no other. A call
-//! that has to wait becomes a task of the member's runtime. So the host needs no timer and no
-//! runtime.
+//! that has to wait becomes a task of the member's runtime (`parked.rs`). So the host needs no
+//! timer and no runtime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tenure_etcd_shim::builder::embedded::Embedded;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::known_leases::KnownLeases;
 use crate::majority::await_set_up;
 use crate::member_thread::{MemberThread, Parts};
@@ -117,12 +117,16 @@ impl SharedMember {
             let mut call = call(parts);
             match call.as_mut().now_or_never() {
                 Some(result) => Either::Left(result),
-                None => Either::Right(Task(tenure_tasks::spawn("call", call))),
+                None => Either::Right(parts.parked.park(call)),
             }
         })?;
         match begun {
             Either::Left(result) => result.map_err(|error| self.thread.explain(error)),
-            Either::Right(mut task) => self.join(&mut task).await,
+            Either::Right(mut waiting) => {
+                let answer = self.unless_ended(&mut waiting.answer).await?;
+                let unanswered = |_| Error::new(ErrorKind::Failed, "the call has met a bug: the log has its panic");
+                answer.map_err(unanswered).flatten().map_err(|error| self.thread.explain(error))
+            }
         }
     }
 
