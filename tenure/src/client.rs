@@ -30,7 +30,7 @@ use crate::running::SharedMember;
 /// Any call may be cancelled by dropping its future. A cancelled write may still be applied, wholly
 /// or not at all. A call that finds no majority of the members fails after about seven seconds.
 ///
-/// Writes wait for their turn when there are very many, and a tenant that floods the store is slowed
+/// Writes wait for their turn when there are very many. A tenant that floods the store is slowed
 /// while others work. A write that gets no turn in seven seconds fails with
 /// [`Unavailable`](crate::ErrorKind::Unavailable).
 ///
@@ -53,7 +53,7 @@ impl Client {
         self.member.call(|cell| async move { tenant.ask(&cell, request).await }).await
     }
 
-    /// Does the same for a request that may write. It waits for its turn, as a network client's does.
+    /// Does the same for a request that may write. It waits as a network client's does.
     pub(crate) async fn on_paced_tenant<T, F>(&self, request: impl Fn(Tenant) -> F + Send + Sync + 'static) -> Result<T>
     where
         T: Send + 'static,

@@ -89,16 +89,3 @@ fn not_raised(status: Status) -> Error {
     let kind = if is_refused { ErrorKind::Unavailable } else { ErrorKind::Indeterminate };
     Error::new(kind, status.message())
 }
-
-/// Logs that the version could be raised. A cell that is too old to be held rises by itself.
-pub(crate) fn say_if_held(cell: &Cell) {
-    let rules = cell.store().rules();
-    if rules.have_timelines() && rules < Rules::NEWEST {
-        tracing::info!(
-            current = rules.number(),
-            newest = Rules::NEWEST.number(),
-            "the store keeps its cluster version, so that the former program can come back: once you will not roll \
-             back, call Tenure::raise_cluster_version"
-        );
-    }
-}

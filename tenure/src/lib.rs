@@ -176,7 +176,8 @@
 //!
 //! | to | see | example |
 //! |---|---|---|
-//! | hold a key while your program lives | [`Client::session`], [`Client::keep_alive`] | `one_member` |
+//! | hold a key while your program lives | [`Client::session`] | |
+//! | renew a lease yourself | [`Client::keep_alive`] | `one_member` |
 //! | take a lock, or follow a leader | [`Client::lock`], [`Client::leaders`] | |
 //! | upgrade this crate, and roll back | [`Tenure::cluster_version`] | |
 //! | survive the loss of a machine | [`Builder::cluster`] | `three_members` |
@@ -220,6 +221,7 @@ mod parked;
 mod running;
 mod session;
 mod sources;
+mod start_notes;
 mod store;
 mod tenant_watch;
 mod waits;

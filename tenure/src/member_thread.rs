@@ -24,11 +24,11 @@ use tenure_storage::RocksEngine;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
-use crate::cluster_version::say_if_held;
 use crate::ends;
 use crate::error::{End, Error, ErrorKind, Result};
 use crate::majority::await_own_copy;
 use crate::parked::ParkedCalls;
+use crate::start_notes::{say_if_held, warn_of_other_backups};
 use crate::waits::{self, saying_why};
 
 /// Workers of a member without network clients. The host's own threads do most of a call.
@@ -317,19 +317,6 @@ async fn start(settings: &Embedded, opened: &SetOnce<InProcess>) -> Result<tenur
         member.cell().expect_timeline().await;
     }
     Ok(member)
-}
-
-/// A store whose directory is lost starts empty, and looks healthy.
-async fn warn_of_other_backups(services: InProcess) {
-    // The backup's own task reports a store that does not answer.
-    let folders = services.other_backup_folders().await.unwrap_or_default();
-    if !folders.is_empty() {
-        tracing::warn!(
-            ?folders,
-            "this store is new and empty, but its backup's location has the backup of another one: if this store \
-             replaces a lost one, call Tenure::restore_cell before the first write"
-        );
-    }
 }
 
 fn no_threads(error: std::io::Error) -> Error {

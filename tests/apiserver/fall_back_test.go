@@ -394,8 +394,8 @@ func snapshotOfAControlPlane(t *testing.T) string {
 	return snapshot
 }
 
-// writeConfigMap runs a kube-apiserver with these flags, until it has created one ConfigMap and read
-// others.
+// writeConfigMap runs a kube-apiserver with these flags, until it has created one ConfigMap and
+// read others.
 func writeConfigMap(t *testing.T, flags []string, created string, wanted ...string) {
 	t.Helper()
 	plane := startControlPlaneWith(t, created, "acme", flags, nil)

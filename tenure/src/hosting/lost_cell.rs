@@ -14,15 +14,16 @@ impl Tenure {
     /// their names. They keep their limits and credentials, and their revisions rise.
     ///
     /// Start the new store on empty directories, with the same [`Backup`](super::Backup) and
-    /// [`Authority`](super::Authority). **Call this before the first write,** because it replaces no
-    /// tenant that has data. Get your clients afterwards. The writes of the lost store's last ten
-    /// seconds may be missing.
+    /// [`Authority`](super::Authority). **Call this before the first write,** because it replaces
+    /// no tenant that has data. Get your clients afterwards. The writes of the lost store's last
+    /// ten seconds may be missing.
     ///
     /// The call first watches the backup for up to a minute, and refuses if the lost store still
     /// writes it. If the call is interrupted, the same call goes on from there.
     ///
     /// ```
-    /// # async fn run(builder: tenure::Builder, backup: tenure::hosting::Backup) -> tenure::Result<()> {
+    /// # use tenure::{Builder, hosting::Backup};
+    /// # async fn run(builder: Builder, backup: Backup) -> tenure::Result<()> {
     /// let store = builder.backup(backup).start().await?;
     /// let tenants = store.restore_cell().await?;
     /// println!("{tenants:?} are back");

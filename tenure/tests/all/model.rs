@@ -1,8 +1,9 @@
 //! Three hosts, each with a member, that a seed drives through the public API beside a model.
 //!
 //! The seed chooses the steps: writes, dropped futures, leases, sessions, locks, campaigns,
-//! restores, and the end of one host at a time. After each step the test asks every holder and every
-//! leader. The members run on the real clock, so a seed repeats its steps but not their timing.
+//! restores, and the end of one host at a time. After each step the test asks every holder and
+//! every leader. The members run on the real clock, so a seed repeats its steps but not their
+//! timing.
 //!
 //! No lease expires by itself. The test revokes one instead, so that a holder which is not told of
 //! a restore stays in the way.

@@ -59,7 +59,7 @@ func (m *mirror) startEtcd(printed string) {
 	m.etcd = harness.StartPrintedEtcd(m.t, printed, m.copy.url)
 }
 
-// restartsOnSnapshot falls back where the running etcd cannot go on, and takes the step that is left.
+// restartsOnSnapshot falls back where the running etcd cannot go on, and takes the last step.
 func (m *mirror) restartsOnSnapshot(words ...string) {
 	m.t.Helper()
 	var printed, said bytes.Buffer

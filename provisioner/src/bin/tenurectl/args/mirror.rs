@@ -53,7 +53,7 @@ pub(crate) struct MirrorArgs {
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds, hide_short_help = true)]
     pub(crate) compare_every: Duration,
     /// Suspends the tenant, and lets the etcd take over. If the etcd needs a restart for that, it
-    /// writes a snapshot into this directory, prints the commands, and fails.
+    /// writes a snapshot into the current directory, prints the commands, and fails.
     #[arg(long)]
     pub(crate) fall_back: bool,
     /// Asks no cell, and writes the etcd's own data into this snapshot, on which you restart the
