@@ -1,7 +1,9 @@
 package harness
 
 import (
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 )
 
@@ -21,11 +23,32 @@ func (m *Member) LaunchWithBug() {
 	m.Launch()
 }
 
+// The tags of a tenant's rows that SpoilRow takes.
+const (
+	CountersRow = 1
+	SettingsRow = 5
+)
+
+// SpoilRow restarts the member with a row of a tenant that passes its checksum and cannot be decoded.
+func (m *Member) SpoilRow(tenantID, tag int) {
+	m.t.Helper()
+	m.Stop()
+	spoil := exec.Command(m.developmentBuild())
+	spoil.Env = []string{fmt.Sprintf("TENURE_PLANTED_DAMAGE=%d %d %s", tenantID, tag, m.DataDir)}
+	Output(m.t, spoil)
+	m.Start()
+}
+
 func (m *Member) addBug() {
-	if target := os.Getenv("CARGO_TARGET_DIR"); target != "" {
-		m.path = existing(m.t, filepath.Join(target, "debug", "tenured"))
-	}
+	m.path = m.developmentBuild()
 	m.AddVariables("TENURE_PLANTED_BUG=1")
+}
+
+func (m *Member) developmentBuild() string {
+	if target := os.Getenv("CARGO_TARGET_DIR"); target != "" {
+		return existing(m.t, filepath.Join(target, "debug", "tenured"))
+	}
+	return m.path
 }
 
 // RestartIfEnded does what systemd or a kubelet does, and does not wait for the member.
