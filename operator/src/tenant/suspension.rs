@@ -7,7 +7,7 @@
 use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::hosted::{OPERATOR_SUSPENSION_LABEL, is_suspended_by_hand};
+use tenure_provisioner::fleet::hosted::{OPERATOR_SUSPENSION_LABEL, has_fallen_back, is_suspended_by_hand};
 use tenure_provisioner::fleet::is_unanswered;
 
 use crate::api::tenant::{SUSPENDED_LABEL, Suspender, TenantObject, TenantObjectStatus, WantedState};
@@ -142,9 +142,12 @@ pub(super) async fn enforce_while_deleted(operator: &Operator, object: &TenantOb
 }
 
 /// Returns a suspension that the spec cannot end. No other problem matters while that lasts.
-pub(super) fn overruled(object: &TenantObject, by: Suspender) -> Option<Problem> {
+pub(super) fn overruled(object: &TenantObject, tenant: &api::Tenant, by: Suspender) -> Option<Problem> {
     let remedy = match by {
         Suspender::Nobody | Suspender::Spec => return None,
+        Suspender::Administrator if has_fallen_back(tenant) => {
+            "the steps of \"Come in again\" in docs/start/way-back.md, because an etcd has taken over".to_string()
+        }
         Suspender::Administrator => format!("tenurectl tenant resume {}", object.name_in_cell()),
         Suspender::Namespace => {
             format!("kubectl label namespace {} {SUSPENDED_LABEL}-", object.namespace().unwrap_or_default())

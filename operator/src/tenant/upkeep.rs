@@ -85,7 +85,7 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         );
         return Err(Problem::new(Reason::Stopped, message));
     }
-    if let Some(suspended) = suspension::overruled(&scope.object, suspender)
+    if let Some(suspended) = suspension::overruled(&scope.object, &tenant, suspender)
         && (is_fenced || tenant.state() == api::State::Suspended || settled.is_ok())
     {
         return Err(suspended);

@@ -220,7 +220,8 @@ fn step_to_open(tenant: &api::Tenant) -> Option<String> {
     }
     // The restore that a refusal would advise would replace the imported data.
     if Loss::of(&tenant.labels).is_some() {
-        command += " --accept-loss";
+        command += " --accept-loss. A member that keeps the tenant's missing writes in a file then deletes that file, \
+                    so first copy any file that tenurectl check names";
     }
     Some(format!("The tenant is still {}: to let its clients in, run {command}", state(tenant.state())))
 }
