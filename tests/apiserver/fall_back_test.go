@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -31,6 +32,8 @@ type badDay struct {
 	says string
 	// restarts tells whether the etcd needs a restart.
 	restarts bool
+	// leavesWrites tells that the etcd has writes that the tenant's snapshot lacks.
+	leavesWrites bool
 	// keys are those of the test that the etcd has in the end, beside "mirrored".
 	keys []string
 	// repair makes the cell serve again.
@@ -45,6 +48,9 @@ const (
 	fromTenant = "has all that the tenant has"
 	inPlace    = "has taken over, with all writes"
 	fromEtcd   = "no cell answers for it"
+	unreadable = "the cell cannot read the tenant"
+	outdated   = "the etcd lacks all writes between"
+	leftBehind = "may lack writes that the etcd has"
 )
 
 var badDays = []badDay{
@@ -66,12 +72,32 @@ var badDays = []badDay{
 		p.run("tenurectl tenant resume acme")
 	}},
 	{name: "writes-are-missing", strike: (*pilot).skipInReplay, says: "revisions that the cell has skipped", restarts: true, keys: []string{"skipped"}},
-	{name: "restored", says: fromTenant, restarts: true, strike: func(p *pilot) {
-		before := revision(p.t, p.client)
-		p.putMirrored("undone")
-		p.run(fmt.Sprint("tenurectl tenant restore acme --watch 0 --at-revision ", before))
+	{name: "undecodable-counters", says: unreadable, restarts: true, strike: func(p *pilot) { p.spoil(harness.CountersRow) }},
+	{
+		name: "undecodable-settings", says: inPlace, isGone: true,
+		strike: func(p *pilot) { p.spoil(harness.SettingsRow) },
+		repair: func(p *pilot) { p.run("tenurectl tenant delete acme --yes") },
+	},
+	{name: "restored", strike: (*pilot).undoAWrite, says: fromTenant, restarts: true, leavesWrites: true},
+	{name: "unwritable-directory", says: fromTenant, restarts: true, leavesWrites: true, strike: func(p *pilot) {
+		p.undoAWrite()
+		command := strings.Replace(p.fromPage("--fall-back"), "--credentials acme", "", 1)
+		_, said, _ := p.try("(mkdir gone; cd gone; rmdir ../gone; " + command + ")")
+		harness.Equal(p.t, said, strings.Contains(said, "in a directory where it can write"), true)
+	}},
+	{name: "stopped-long-after-a-rehearsal", says: outdated, strike: func(p *pilot) {
+		p.undoAWrite()
+		p.fallBack(badDay{says: fromTenant, restarts: true, leavesWrites: true})
+		p.run("tenurectl tenant resume acme --end-fall-back")
+		p.put("later")
+		p.stopTenant()
 	}},
 	{name: "forced", members: 3, strike: (*pilot).force, says: fromTenant, restarts: true},
+	{name: "forced-behind-the-etcd", members: 3, says: fromTenant, restarts: true, leavesWrites: true, strike: func(p *pilot) {
+		p.cell.Members[0].Stop()
+		p.putMirrored("only-in-the-etcd")
+		p.force()
+	}},
 	{name: "deleted", says: fromEtcd, restarts: true, isGone: true, strike: func(p *pilot) { p.run("tenurectl tenant delete acme --yes") }},
 	{name: "cell-waits", strike: (*pilot).blockCell, says: fromEtcd, restarts: true, repair: (*pilot).skipCommand},
 	{
@@ -294,6 +320,20 @@ func (p *pilot) stopTenant() {
 	p.awaitCheck("is stopped")
 }
 
+func (p *pilot) undoAWrite() {
+	before := revision(p.t, p.client)
+	p.putMirrored("undone")
+	p.run(fmt.Sprint("tenurectl tenant restore acme --watch 0 --at-revision ", before))
+}
+
+func (p *pilot) spoil(row int) {
+	shown := p.run("tenurectl tenant get acme -o json")
+	id, err := strconv.Atoi(regexp.MustCompile(`"id": (\d+)`).FindStringSubmatch(shown)[1])
+	harness.Must(p.t, err)
+	p.cell.Members[0].SpoilRow(id, row)
+	p.awaitCheck("cannot be decoded")
+}
+
 // skipInReplay has a command that is harmless at first, and fatal when the member replays it.
 func (p *pilot) skipInReplay() {
 	p.restartWith()
@@ -336,6 +376,7 @@ func (p *pilot) fallBack(day badDay) {
 	if !strings.Contains(said, day.says) || isStepLeft != day.restarts {
 		t.Fatalf("want %q, and a step that is left only if the etcd restarts (%v)", day.says, day.restarts)
 	}
+	harness.Equal(t, "a warning of writes that only the etcd has", strings.Contains(said, leftBehind), day.leavesWrites)
 	if !day.restarts {
 		harness.Must(t, err)
 		return
@@ -344,7 +385,8 @@ func (p *pilot) fallBack(day badDay) {
 	p.mirror.Kill()
 	p.etcd.Kill()
 	p.startEtcd(printed)
-	p.run(p.fromPage("--fall-back"))
+	_, said, err = p.try(p.fromPage("--fall-back"))
+	harness.Equal(t, said, err == nil && !strings.Contains(said, outdated), true)
 }
 
 func (p *pilot) comeInAgain(day badDay) {

@@ -488,6 +488,11 @@ func TestMirrorStops(t *testing.T) {
 		"cell-not-reached": func(t *testing.T, m *mirror) {
 			nowhere := "unix:" + filepath.Join(t.TempDir(), "admin.sock")
 			has(t, m.fails(m.args("--fall-back", "--endpoint", nowhere)...), "nothing is changed", "serves its clients")
+
+			// A failed handshake does not show that the tenant is down.
+			outdated := *m
+			outdated.tenant.tls.TrustedCAFile = startCell(t).account("default").tls.TrustedCAFile
+			has(t, m.fails(outdated.args("--fall-back", "--endpoint", nowhere)...), "nothing is changed", "not to these credentials")
 			put(t, m.tenant, "served", "still")
 			m.agrees()
 		},
@@ -498,7 +503,12 @@ func TestMirrorStops(t *testing.T) {
 			}
 			m.run("tenant", "resume", m.name, "--end-fall-back")
 			put(t, m.tenant, "served", "again")
-			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "has gone on since")
+			has(t, m.refused(m.args("--fall-back")...), "nothing is changed", "has gone on since", "tenant suspend")
+
+			// A tenant that is restored days later looks the same, so the advice must end with a record.
+			m.run("tenant", "suspend", m.name)
+			has(t, m.stderr(m.args("--fall-back")...), "the etcd lacks all writes between")
+			has(t, m.refused("tenant", "resume", m.name), "has fallen back")
 		},
 		"full-etcd": func(t *testing.T, m *mirror) {
 			alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}

@@ -46,7 +46,8 @@ pub enum MirrorError {
     TakenOver(String),
     #[error(
         "the etcd has taken over from {0:?} once, but the tenant has gone on since. If the clients use the tenant, name \
-         its present mirror with --to. If they use this etcd, run tenurectl tenant suspend {0}"
+         its present mirror with --to. If they use this etcd, run tenurectl tenant suspend {0}, and then repeat \
+         this command, so that the cell records the fall-back"
     )]
     Superseded(String),
     #[error("--from and --to name the same etcd: give the tenant's credentials, and the etcd only as --to")]

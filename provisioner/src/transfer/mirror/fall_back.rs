@@ -7,7 +7,7 @@
 //! | way | when | what is missing |
 //! |---|---|---|
 //! | the running etcd goes on (`take_over.rs`) | it can get all the tenant's revisions | nothing |
-//! | it restarts on a snapshot of the tenant | the cell can read the tenant | nothing |
+//! | it restarts on a snapshot of the tenant | the cell can read the tenant | what the tenant has lost |
 //! | it restarts on a snapshot of itself | otherwise | the writes after its revision |
 //!
 //! A tenant that lacks acknowledged writes always needs a restart, because its clients may know
@@ -22,12 +22,12 @@ use tenure_admin_api::v1 as api;
 use tenure_etcd_client::{Etcd, EtcdAddress};
 
 use super::error::MirrorError;
-use super::fence::fence_revision;
+use super::fence::{Fence, fence_in};
 use super::file::{MirrorFile, rescue, rescue_tenant};
 use super::replica::Replica;
 use super::take_over::{TakeOver, is_last_of, revision_before_stop, revision_of};
 use crate::cells::CellsError;
-use crate::fleet::hosted::Loss;
+use crate::fleet::hosted::{Loss, RESTRICTED_LABEL, is_suspended_by_hand, stopped_because};
 use crate::fleet::{CellClient, retry};
 use crate::transfer::error::TransferError;
 
@@ -44,19 +44,29 @@ pub struct FallBack<'a> {
 pub enum FallBackEnd {
     /// The etcd serves, with all that the tenant had at this last revision.
     TookOver { revision: i64 },
-    /// The etcd serves since an earlier fall-back.
-    HadTakenOver,
-    /// The etcd must restart on a snapshot of the tenant, for this reason.
-    RestartOnTenant { file: MirrorFile, because: String },
+    /// The etcd serves since an earlier fall-back, with the tenant's writes up to `inherited`.
+    /// `gone_on_to` is the tenant's revision, if the tenant is known to be past that.
+    HadTakenOver { inherited: i64, gone_on_to: Option<i64> },
+    /// The etcd must restart on a snapshot of the tenant, for this reason. `left_behind` is the
+    /// etcd's state, if that may have writes that the snapshot lacks.
+    RestartOnTenant { file: MirrorFile, because: String, left_behind: Option<EtcdState> },
     /// The etcd must restart on a snapshot of itself, for this reason.
     RestartOnEtcd { file: MirrorFile, because: String },
+}
+
+/// How far a mirror has brought its etcd.
+#[derive(Clone, Copy, Debug)]
+pub struct EtcdState {
+    pub revision: i64,
+    /// The etcd has every write that was acknowledged before this second.
+    pub complete_seconds: i64,
 }
 
 /// What the etcd is to the tenant.
 enum EtcdRole {
     Mirror(Replica),
-    /// It has taken over, and its fence has this revision.
-    Successor(i64),
+    /// It has taken over.
+    Successor(Fence),
 }
 
 impl FallBack<'_> {
@@ -67,8 +77,10 @@ impl FallBack<'_> {
     pub async fn check(&self, tenant: &api::Tenant) -> Result<(), MirrorError> {
         match self.role().await? {
             EtcdRole::Mirror(replica) => is_closed(&replica).await.map(drop),
-            EtcdRole::Successor(fenced_at) if fenced_at > revision_of(tenant) => Ok(()),
-            EtcdRole::Successor(fenced_at) if is_last_of(tenant, fenced_at - 1) => Ok(()),
+            EtcdRole::Successor(fence) if fence.revision > revision_of(tenant) => Ok(()),
+            EtcdRole::Successor(fence) if is_last_of(tenant, fence.inherited) => Ok(()),
+            // A late restore also passes the fence. Only a person knows which store the clients use.
+            EtcdRole::Successor(_) if is_suspended_on_purpose(tenant) => Ok(()),
             EtcdRole::Successor(_) => Err(MirrorError::Superseded(self.name.to_string())),
         }
     }
@@ -85,10 +97,13 @@ impl FallBack<'_> {
         let replica = match self.role().await? {
             EtcdRole::Mirror(replica) => replica,
             // An interrupted call may have left some leases.
-            EtcdRole::Successor(fenced_at) if is_last_of(&tenant, fenced_at - 1) => {
+            EtcdRole::Successor(fence) if is_last_of(&tenant, fence.revision - 1) => {
                 return take_over.run().await.map(|revision| FallBackEnd::TookOver { revision });
             }
-            EtcdRole::Successor(_) => return Ok(FallBackEnd::HadTakenOver),
+            EtcdRole::Successor(Fence { inherited, .. }) => {
+                let gone_on_to = has_gone_on(&tenant, inherited).then_some(revision_of(&tenant));
+                return Ok(FallBackEnd::HadTakenOver { inherited, gone_on_to });
+            }
         };
 
         if Loss::of(&tenant.labels).is_some() {
@@ -99,10 +114,19 @@ impl FallBack<'_> {
                 .restart(&cell, &tenant, &replica, "an earlier fall-back has closed the etcd".to_string())
                 .await;
         }
-        match take_over.run().await {
-            Ok(revision) => Ok(FallBackEnd::TookOver { revision }),
-            Err(error) => self.restart(&cell, &tenant, &replica, obstacle_in(error)?).await,
+        let error = match take_over.run().await {
+            Ok(revision) => return Ok(FallBackEnd::TookOver { revision }),
+            Err(error) => error,
+        };
+
+        // A repeated call finds the etcd closed, and compares nothing.
+        if matches!(error, MirrorError::Differs { .. }) {
+            replica.note_difference(self.name).await?;
         }
+        let obstacle = obstacle_in(error)?;
+        // The attempt may have brought the etcd further.
+        let replica = Replica::open(self.name, self.to).await?;
+        self.restart(&cell, &tenant, &replica, obstacle).await
     }
 
     /// Falls back while no cell has the tenant, or answers.
@@ -112,7 +136,9 @@ impl FallBack<'_> {
     pub async fn finish_without_cell(&self, because: String) -> Result<FallBackEnd, MirrorError> {
         match self.role().await? {
             EtcdRole::Mirror(_) => self.restart_on_etcd(because).await,
-            EtcdRole::Successor(_) => Ok(FallBackEnd::HadTakenOver),
+            EtcdRole::Successor(fence) => {
+                Ok(FallBackEnd::HadTakenOver { inherited: fence.inherited, gone_on_to: None })
+            }
         }
     }
 
@@ -120,8 +146,8 @@ impl FallBack<'_> {
         match Replica::open(self.name, self.to).await {
             Err(MirrorError::TakenOver(name)) => {
                 let etcd = Etcd::connect(self.to).await.map_err(MirrorError::Etcd)?;
-                let fenced_at = fence_revision(&etcd, self.name).await.map_err(MirrorError::Etcd)?;
-                fenced_at.map(EtcdRole::Successor).ok_or(MirrorError::NoMirror(name))
+                let fence = fence_in(&etcd, self.name).await.map_err(MirrorError::Etcd)?;
+                fence.map(EtcdRole::Successor).ok_or(MirrorError::NoMirror(name))
             }
             opened => opened.map(EtcdRole::Mirror),
         }
@@ -149,7 +175,11 @@ impl FallBack<'_> {
         because: String,
     ) -> Result<FallBackEnd, MirrorError> {
         match rescue_tenant(cell, self.name, revision_of(tenant), replica, self.path).await {
-            Ok(file) => Ok(FallBackEnd::RestartOnTenant { file, because }),
+            Ok((file, has_last_of_etcd)) => {
+                let has_all_of_etcd = has_last_of_etcd && !replica.has_differed(self.name);
+                let etcd = EtcdState { revision: replica.revision, complete_seconds: replica.stamped_seconds() };
+                Ok(FallBackEnd::RestartOnTenant { file, because, left_behind: (!has_all_of_etcd).then_some(etcd) })
+            }
             Err(MirrorError::History(error)) if is_unreadable(&error) => {
                 self.restart_on_etcd(format!("the cell cannot read the tenant: {error}")).await
             }
@@ -161,6 +191,18 @@ impl FallBack<'_> {
         let file = rescue(self.name, self.to, self.path).await?;
         Ok(FallBackEnd::RestartOnEtcd { file, because })
     }
+}
+
+/// Returns whether the tenant may have writes after this revision.
+fn has_gone_on(tenant: &api::Tenant, revision: i64) -> bool {
+    // A tenant that lacks writes has stopped before them, and only the stop has raised its revision.
+    let before_loss = Loss::of(&tenant.labels).and(revision_before_stop(tenant));
+    before_loss.unwrap_or(revision_of(tenant)) > revision && !is_last_of(tenant, revision)
+}
+
+/// Returns whether a person has suspended the tenant, and not only its cell or the operator.
+fn is_suspended_on_purpose(tenant: &api::Tenant) -> bool {
+    is_suspended_by_hand(tenant) && (stopped_because(tenant).is_none() || tenant.labels.contains_key(RESTRICTED_LABEL))
 }
 
 /// Returns whether an earlier fall-back has made the etcd refuse writes. Fails if the etcd refuses

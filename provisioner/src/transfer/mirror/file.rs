@@ -78,7 +78,8 @@ pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorF
     let revision = rewrite(snapshot, path, move |end| {
         end.leases.retain(|lease| Stamp::of(&tenant, lease.id).is_none());
         end.leases.iter_mut().for_each(|lease| lease.ttl_seconds = released(lease.ttl_seconds));
-        Ok(Some(raise_and_fence(&tenant, end, 0)))
+        let inherited = end.revision;
+        Ok(Some(raise_and_fence(&tenant, end, inherited, 0)))
     });
     let revision = revision.await?;
 
@@ -87,39 +88,57 @@ pub async fn rescue(name: &str, to: &EtcdAddress, path: &Path) -> Result<MirrorF
 }
 
 /// Does the same as [`rescue`] with the data of a suspended tenant, which has this revision.
+///
+/// Also returns whether the tenant has a change at the etcd's last revision.
 pub(super) async fn rescue_tenant(
     cell: &CellClient,
     name: &str,
     revision: i64,
     replica: &Replica,
     path: &Path,
-) -> Result<MirrorFile, MirrorError> {
+) -> Result<(MirrorFile, bool), MirrorError> {
     let path = usable(path)?;
     let directory = tempfile::Builder::new().prefix(".tenure-").tempdir_in(directory_of(&path))?;
     let saved_path = directory.path().join("tenant.db");
     let saved = save_present(cell, name, &saved_path, &Silent).await?;
     let snapshot = File::open(&saved_path)?;
+    let has_last_of_etcd = has_change_at(saved_path, replica.revision).await?;
 
     let tenant = name.to_string();
     let known = revision.max(replica.revision);
-    rewrite(snapshot, path, move |end| Ok(Some(raise_and_fence(&tenant, end, known)))).await?;
+    rewrite(snapshot, path, move |end| Ok(Some(raise_and_fence(&tenant, end, revision, known)))).await?;
 
     replica.etcd.refuse_writes().await.map_err(MirrorError::Etcd)?;
-    Ok(MirrorFile { revision, complete_seconds: saved.seconds, has_differed: false })
+    Ok((MirrorFile { revision, complete_seconds: saved.seconds, has_differed: false }, has_last_of_etcd))
+}
+
+async fn has_change_at(snapshot: PathBuf, revision: i64) -> io::Result<bool> {
+    let work = move || -> Result<bool, FileError> {
+        let file = EtcdFile::open(&snapshot)?;
+        for change in file.changes(Some(ChangePosition { main: revision - 1, sub: 0 })) {
+            let found = change?.at.main;
+            if found >= revision {
+                return Ok(found == revision);
+            }
+        }
+        Ok(false)
+    };
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?.map_err(io::Error::other)
 }
 
 /// Raises a snapshot's revision above `known`, and above all that a cell can have reached. The
 /// earlier ones count as compacted, so every client reads everything again.
 ///
-/// Returns the put that keeps a running mirror from writing to the restarted etcd.
-fn raise_and_fence(name: &str, end: &mut SnapshotEnd, known: i64) -> Change {
+/// Returns the put that keeps a running mirror from writing to the restarted etcd. That put
+/// also notes `inherited`, the last of the tenant's revisions that the snapshot has.
+fn raise_and_fence(name: &str, end: &mut SnapshotEnd, inherited: i64, known: i64) -> Change {
     let revision = raised_revision(end.revision.max(known), Utc::now().timestamp_millis() + CLOCK_MARGIN_MS);
     end.revision = revision;
     end.compact_revision = revision;
 
     let put = KeyValue {
         key: FENCE_KEY,
-        create_revision: revision,
+        create_revision: inherited + 1,
         mod_revision: revision,
         version: 1,
         value: name.as_bytes(),

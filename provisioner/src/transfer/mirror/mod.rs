@@ -33,7 +33,7 @@ mod status;
 mod take_over;
 
 pub use self::error::MirrorError;
-pub use self::fall_back::{FallBack, FallBackEnd};
+pub use self::fall_back::{EtcdState, FallBack, FallBackEnd};
 pub use self::fence::fence_revision;
 pub use self::file::{MirrorFile, rescue, seed};
 pub use self::follow::{Mirror, MirrorNotice};

@@ -13,14 +13,17 @@ use tenure_provisioner::cells::{CellsError, Reached, find};
 use tenure_provisioner::fleet::hosted::{Loss, has_fallen_back};
 use tenure_provisioner::fleet::{FailureKind, Residence};
 use tenure_provisioner::output::{Format, moment, printable};
-use tenure_provisioner::transfer::mirror::{FallBack, FallBackEnd, MirrorError, MirrorFile, fence_revision, rescue};
+use tenure_provisioner::transfer::mirror::{
+    EtcdState, FallBack, FallBackEnd, MirrorError, MirrorFile, fence_revision, rescue,
+};
 use tenure_units::without_passwords;
+use tonic::Code;
 
 use crate::args::MirrorArgs;
 use crate::commands::etcd_start::{data_dir_of, print_start};
 use crate::commands::print::print_tenant;
 use crate::commands::tenant::write_suspension;
-use crate::target::Target;
+use crate::target::{Answering, Target};
 
 const UNCHANGED: &str = "nothing is changed";
 
@@ -32,6 +35,10 @@ const UNCHANGED: &str = "nothing is changed";
 )]
 pub(crate) struct RestartLeft;
 
+#[derive(Debug, thiserror::Error)]
+#[error("no cell that answers has the tenant, but another cell may have it")]
+struct MayBeElsewhere;
+
 pub(super) async fn run(target: &Target, format: Format, name: &str, args: &MirrorArgs) -> anyhow::Result<()> {
     let path = free_path(name);
     let fall_back = FallBack { name, to: &args.etcd()?, path: &path };
@@ -42,23 +49,24 @@ pub(super) async fn run(target: &Target, format: Format, name: &str, args: &Mirr
     };
     fall_back.check(&tenant).await.context(UNCHANGED)?;
 
-    let has_served = tenant.state() != api::State::Suspended;
     let (cell, tenant) = close(&target.narrowed(&cell.cell), cell, tenant).await?;
-    let end = fall_back.finish(cell.clone().into()).await.with_context(|| {
-        format!(
-            "{name:?} is suspended, and the fall-back is unfinished: repeat the command. If no client uses the etcd, \
-             tenurectl tenant resume {name} --end-fall-back gives up"
-        )
-    })?;
+    let end = fall_back.finish(cell.clone().into()).await.map_err(|error| unfinished(name, error))?;
 
     if let Some(loss) = Loss::of(&tenant.labels) {
         say(&format!("warning: in the cell, {}. tenurectl check says who else may have them", loss.amount()));
     }
-    if has_served && matches!(end, FallBackEnd::HadTakenOver) {
-        say(&format!("warning: {name:?} is suspended only now. The etcd lacks what the tenant has taken meanwhile"));
-    }
     report(format, &fall_back, end)?;
     print_tenant(format, &cell.cell, Some(tenant))
+}
+
+/// Adds the state and the next step to an error that comes after the suspension.
+fn unfinished(name: &str, error: MirrorError) -> anyhow::Error {
+    let place =
+        if matches!(error, MirrorError::Save(_)) { " in a directory where it can write a snapshot" } else { "" };
+    anyhow::Error::from(error).context(format!(
+        "{name:?} is suspended, and the fall-back is unfinished: repeat the command{place}. If no client uses the etcd, \
+         tenurectl tenant resume {name} --end-fall-back gives up"
+    ))
 }
 
 pub(super) async fn without_cell(format: Format, name: &str, to: &EtcdAddress, path: &Path) -> anyhow::Result<()> {
@@ -86,11 +94,13 @@ fn free_path(name: &str) -> PathBuf {
 
 /// Another cell that is away is no obstacle, because only one cell serves a tenant.
 async fn find_served(target: &Target, name: &str) -> anyhow::Result<(Reached, api::Tenant)> {
-    let (cell, tenant) = find(target.reached().await?.reached, name).await?;
-    if !Residence::of(&tenant).is_served() {
-        bail!(CellsError::NoTenant(name.to_string()));
+    let Answering { reached, missing } = target.reached().await?;
+    match find(reached, name).await {
+        Ok((cell, tenant)) if Residence::of(&tenant).is_served() => Ok((cell, tenant)),
+        Ok(_) | Err(CellsError::NoTenant(_)) if missing > 0 => bail!(MayBeElsewhere),
+        Ok(_) => bail!(CellsError::NoTenant(name.to_string())),
+        Err(error) => Err(error.into()),
     }
-    Ok((cell, tenant))
 }
 
 /// Suspends the tenant, and records why. The record comes first, so that no suspension lacks it.
@@ -126,7 +136,9 @@ async fn beside_lost_cell(
     let refusal = |why: &str| format!("{UNCHANGED}, because {why} (--without-cell FILE takes the etcd as it is)");
     let cause = unreached.downcast_ref::<CellsError>();
     let is_unknown = matches!(cause, Some(CellsError::NoTenant(_)));
-    if !is_unknown && cause.is_none_or(|error| error.kind() != FailureKind::Unavailable) {
+    let is_away =
+        unreached.is::<MayBeElsewhere>() || cause.is_some_and(|error| error.kind() == FailureKind::Unavailable);
+    if !is_unknown && !is_away {
         return Err(unreached.context(refusal("the cell was not asked")));
     }
 
@@ -135,12 +147,19 @@ async fn beside_lost_cell(
     if from.endpoints.is_empty() {
         return Err(unreached.context(refusal(&format!("{unproven}: add --credentials DIR"))));
     }
-    match serves(&from).await {
-        Ok(true) => return Err(unreached.context(refusal("the tenant serves its clients: get access to its cell"))),
-        Ok(false) => {}
+    let Some(failures) = failed_reads(&from).await else {
+        return Err(unreached.context(refusal("the tenant serves its clients: get access to its cell")));
+    };
+    for failure in failures {
         // A cell denies every request for a tenant that it lacks.
-        Err(EtcdError::Call { .. }) if is_unknown => {}
-        Err(error) => return Err(MirrorError::Tenant(error)).context(refusal(unproven)),
+        if is_unknown && matches!(failure, EtcdError::Call { .. }) {
+            continue;
+        }
+        if !is_down(&failure) {
+            let why = "a member answers, but not to these credentials, so the tenant may still serve its clients";
+            return Err(MirrorError::Tenant(failure)).context(refusal(why));
+        }
+        say(&format!("warning: the tenant: {failure}"));
     }
 
     say(&format!("warning: {unreached}"));
@@ -153,18 +172,30 @@ async fn beside_lost_cell(
     report(format, fall_back, end)
 }
 
-/// Returns whether any member answers a client's read.
-async fn serves(tenant: &EtcdAddress) -> Result<bool, EtcdError> {
+/// Returns why each member fails a client's read. `None`: a member serves that read.
+async fn failed_reads(tenant: &EtcdAddress) -> Option<Vec<EtcdError>> {
     let read = |endpoint: &String| {
         let member = EtcdAddress { endpoints: vec![endpoint.clone()], ..tenant.clone() };
         async move { Etcd::connect_as_mirror(&member).await?.revision().await }
     };
 
     let answers = futures::future::join_all(tenant.endpoints.iter().map(read)).await;
-    if answers.iter().any(Result::is_ok) {
-        return Ok(true);
+    answers.into_iter().map(Result::err).collect()
+}
+
+/// Returns whether a client with other credentials would fail too. A failed handshake proves
+/// nothing, and neither does a member that hangs up, because a refused certificate can look so.
+#[expect(clippy::wildcard_enum_match_arm, reason = "an error that is not known here proves nothing")]
+fn is_down(failure: &EtcdError) -> bool {
+    const OF_DIALING: [&str; 7] =
+        ["connection refused", "unreachable", "no route", "failed to lookup", "timed out", "timeout", "has elapsed"];
+
+    match failure {
+        EtcdError::Transport { error, .. } => OF_DIALING.iter().any(|part| error.to_lowercase().contains(part)),
+        EtcdError::Call { status, .. } => matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded),
+        EtcdError::Timeout { .. } | EtcdError::NoLeader { .. } | EtcdError::Learner { .. } => true,
+        _ => false,
     }
-    answers.into_iter().filter_map(Result::err).find(|error| !error.may_pass()).map_or(Ok(false), Err)
 }
 
 /// Says what the etcd has, and what comes next. Fails while the etcd does not serve.
@@ -178,20 +209,31 @@ fn report(format: Format, fall_back: &FallBack<'_>, end: FallBackEnd) -> anyhow:
             ));
             return Ok(());
         }
-        FallBackEnd::HadTakenOver => {
+        FallBackEnd::HadTakenOver { inherited, gone_on_to: None } => {
             say(&format!(
-                "the etcd has taken over from {name:?}, and serves. Next: give the clients the etcd's address, and \
-                 restart the controllers"
+                "the etcd has taken over from {name:?} at the tenant's revision {inherited}, and serves. Next: give the \
+                 clients the etcd's address, and restart the controllers"
             ));
             return Ok(());
         }
-        FallBackEnd::RestartOnTenant { file, because } => {
-            say(&format!("the running etcd cannot take over, because {because}"));
+        FallBackEnd::HadTakenOver { inherited, gone_on_to: Some(present) } => {
             say(&format!(
-                "{} has all that the tenant has. Writes that only the etcd has, as after a restore of the tenant, are \
-                 not in that file. To take the etcd's data instead, add --without-cell FILE",
-                fall_back.path.display()
+                "warning: the etcd has taken over from {name:?} earlier, at the tenant's revision {inherited}. The \
+                 tenant has gone on to revision {present}, and the etcd lacks all writes between the two"
             ));
+            say(&format!(
+                "the etcd serves, and is the right one if this fall-back has just started it, or if the clients use it \
+                 already. Otherwise it is outdated, so give it no client: name the present mirror with --to, or run \
+                 tenurectl tenant resume {name} --end-fall-back"
+            ));
+            return Ok(());
+        }
+        FallBackEnd::RestartOnTenant { file, because, left_behind } => {
+            say(&format!("the running etcd cannot take over, because {because}"));
+            say(&format!("{} has all that the tenant has", fall_back.path.display()));
+            if let Some(etcd) = left_behind {
+                warn_of_left_behind(file, etcd);
+            }
             file
         }
         FallBackEnd::RestartOnEtcd { file, because } => {
@@ -202,6 +244,17 @@ fn report(format: Format, fall_back: &FallBack<'_>, end: FallBackEnd) -> anyhow:
     };
     print_start(format, fall_back.path, file)?;
     bail!(RestartLeft)
+}
+
+fn warn_of_left_behind(file: MirrorFile, etcd: EtcdState) {
+    say(&format!(
+        "warning: that file may lack writes that the etcd has, as after a restore or a forced start. The etcd is at \
+         revision {}, with all writes until {}. The tenant is at revision {}, and does not show the etcd's last write. \
+         To take the etcd's data instead, repeat the command with --without-cell FILE before you stop the etcd",
+        etcd.revision,
+        moment(etcd.complete_seconds * 1_000),
+        file.revision
+    ));
 }
 
 fn warn_of_missing(file: MirrorFile) {
