@@ -99,6 +99,17 @@ var badDays = []badDay{
 		p.force()
 	}},
 	{name: "deleted", says: fromEtcd, restarts: true, isGone: true, strike: func(p *pilot) { p.run("tenurectl tenant delete acme --yes") }},
+	{name: "deleted-beside-a-lost-cell", says: fromEtcd, restarts: true, isGone: true, strike: func(p *pilot) {
+		p.run("tenurectl tenant delete acme --yes")
+		east := harness.StartCluster(p.t, harness.Tenured, 1, nil, harness.CellFlags(p.t)...)
+		p.run("tenurectl cell add east --endpoint unix:" + east.Members[0].DataDir + "/admin.sock")
+		east.Lose()
+
+		// The lost cell may have the tenant, so a denied read proves nothing.
+		_, said, err := p.try(p.fromPage("--fall-back"))
+		harness.Equal(p.t, said, err != nil && strings.Contains(said, "not to these credentials"), true)
+		p.run("tenurectl cell remove east")
+	}},
 	{name: "cell-waits", strike: (*pilot).blockCell, says: fromEtcd, restarts: true, repair: (*pilot).skipCommand},
 	{
 		name: "majority-lost", members: 3, says: fromEtcd, restarts: true,

@@ -29,7 +29,7 @@ const (
 	SettingsRow = 5
 )
 
-// SpoilRow restarts the member with a row of a tenant that passes its checksum and cannot be decoded.
+// SpoilRow restarts the member with a tenant's row that cannot be decoded.
 func (m *Member) SpoilRow(tenantID, tag int) {
 	m.t.Helper()
 	m.Stop()

@@ -7,7 +7,7 @@
 //! | way | when | what is missing |
 //! |---|---|---|
 //! | the running etcd goes on (`take_over.rs`) | it can get all the tenant's revisions | nothing |
-//! | it restarts on a snapshot of the tenant | the cell can read the tenant | what the tenant has lost |
+//! | it restarts on a snapshot of the tenant | the cell can read it | what the tenant lost |
 //! | it restarts on a snapshot of itself | otherwise | the writes after its revision |
 //!
 //! A tenant that lacks acknowledged writes always needs a restart, because its clients may know
@@ -79,7 +79,7 @@ impl FallBack<'_> {
             EtcdRole::Mirror(replica) => is_closed(&replica).await.map(drop),
             EtcdRole::Successor(fence) if fence.revision > revision_of(tenant) => Ok(()),
             EtcdRole::Successor(fence) if is_last_of(tenant, fence.inherited) => Ok(()),
-            // A late restore also passes the fence. Only a person knows which store the clients use.
+            // A late restore also passes the fence. Only a person knows which store is in use.
             EtcdRole::Successor(_) if is_suspended_on_purpose(tenant) => Ok(()),
             EtcdRole::Successor(_) => Err(MirrorError::Superseded(self.name.to_string())),
         }
@@ -195,7 +195,7 @@ impl FallBack<'_> {
 
 /// Returns whether the tenant may have writes after this revision.
 fn has_gone_on(tenant: &api::Tenant, revision: i64) -> bool {
-    // A tenant that lacks writes has stopped before them, and only the stop has raised its revision.
+    // A tenant that lacks writes has stopped before them, and the stop has raised its revision.
     let before_loss = Loss::of(&tenant.labels).and(revision_before_stop(tenant));
     before_loss.unwrap_or(revision_of(tenant)) > revision && !is_last_of(tenant, revision)
 }
