@@ -636,7 +636,7 @@ pub mod tests {
         }
     }
 
-    /// Returns whether the writes of tenant 1 of 1 MiB wait after 100 MiB, if this neighbour has written.
+    /// Returns whether tenant 1 waits once it has written 100 MiB, if this neighbour has written.
     fn is_flood_paced(neighbour: Option<(u32, usize)>, profile: &Profile) -> bool {
         let (turns, flood) = (Turns::with_places(4), TenantUse::of(TenantId(1)));
         flood.pace.follow(profile);

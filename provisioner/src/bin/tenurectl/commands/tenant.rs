@@ -126,7 +126,7 @@ fn explain_suspension(tenant: &api::Tenant) {
     if has_fallen_back(tenant) {
         eprintln!("tenurectl: {name:?} has fallen back to an etcd: see way-back.md");
     } else if stopped_because(tenant).is_some() {
-        eprintln!("tenurectl: {name:?} is suspended because its cell has stopped it: see tenurectl check");
+        eprintln!("tenurectl: its cell has stopped {name:?}: see tenurectl check");
     }
 }
 
