@@ -78,9 +78,9 @@ test: programs tools
 	$(MAKE) -o programs -o tools test-alerts test-rust test-go
 
 # RELEASED is 0.1.0, the oldest version that the tests of upgrades and mixed cells begin with.
-# LAST_RELEASE is 0.4.0, from which the upgrades under load run once more.
+# LAST_RELEASE is 0.5.0, from which the upgrades under load run once more.
 RELEASED = 99702b7
-LAST_RELEASE = ab5819a
+LAST_RELEASE = d8c95c00
 SHIPPED = $(abspath $(CACHE))/shipped
 ## Runs every suite at full counts, beside a real etcd and with faults, on the shipped programs.
 test-release: $(CACHE)/released/$(RELEASED)/tenured $(CACHE)/released/$(LAST_RELEASE)/tenured programs

@@ -103,14 +103,13 @@ test-install:
 	CARGO_TARGET_DIR=$(abspath $(CACHE))/install-target tests/install.sh
 
 # Lets faults and routine jobs meet on two cells for MINUTES, from a SEED (tests/etcd/storm). New
-# cells get MIB of data from the programs of STORM_RELEASE, which is 0.5.0. A run goes on from the
-# cells that the last one has left in STORM_DIR.
+# cells get MIB of data from the programs of the last release. A run goes on from the cells
+# that the last one has left in STORM_DIR.
 MINUTES ?= 120
 SEED ?= $(shell date +%s)
 MIB ?= 3072
 STORM_DIR ?= $(CACHE)/storm
-STORM_RELEASE = d8c95c00
-STORM_RELEASED ?= $(CACHE)/released/$(STORM_RELEASE)
+STORM_RELEASED ?= $(CACHE)/released/$(LAST_RELEASE)
 storm: programs tools $(STORM_RELEASED)/tenured
 	GOGC=300 TENURE_STORM_SEED=$(SEED) TENURE_STORM_SECONDS=$$(($(MINUTES) * 60)) TENURE_STORM_MIB=$(MIB) \
 	  TENURE_STORM_DIR=$(abspath $(STORM_DIR)) TENURE_STORM_RELEASED=$(abspath $(STORM_RELEASED)) \

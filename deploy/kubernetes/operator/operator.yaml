@@ -165,7 +165,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "tenure:0.5.0"
+          image: "tenure:0.6.0"
           command: [tenure-operator]
           terminationMessagePolicy: FallbackToLogsOnError
           args:
