@@ -28,6 +28,8 @@ const LATER_METHODS: &[&str] = &[
     "list_many_credentials",
     "get_waits",
     "get_member_problems",
+    "get_tenant_facts",
+    "change_tenant_state",
 ];
 
 /// Those of them that return a stream, with its message. The stream is boxed, because an associated

@@ -34,8 +34,8 @@ use tenure_storage::limits::LABELS_MAX;
 use tenure_storage::missing::RESTRICTED_LABEL;
 use tenure_storage::profile::{HAD_CLIENTS_LABEL, PROTECTED_LABEL, STOPPED_LABEL};
 use tenure_storage::{
-    AccessCommand, Command, Labels, Limit, Outcome, Refusal, Reply, Rules, TenantCommand, TenantId, TenantLimits,
-    TenantPhase, next_second_ms,
+    AccessCommand, ArrivalRefusal, Command, Labels, LifeCommand, Limit, Outcome, PhaseChange, Profile, Refusal, Reply,
+    Rules, TenantCommand, TenantId, TenantLimits, TenantPhase, next_second_ms,
 };
 use tokio::sync::watch;
 use tonic::Code;
@@ -124,13 +124,7 @@ impl Cell {
     pub async fn update_tenant(&self, tenant: &Tenant, update: TenantUpdate) -> Result<(), CellError> {
         let TenantUpdate { limits, mut labels } = update;
 
-        // The hidden label gives way, so that an administrator has room for all of their own.
-        let profile = tenant.profile();
-        let added = labels.iter().filter(|(name, value)| value.is_some() && !profile.labels.contains_key(name));
-        if profile.labels.len() + added.count() > LABELS_MAX {
-            labels.push((HAD_CLIENTS_LABEL.to_string(), None));
-        }
-
+        make_room(&tenant.profile(), &mut labels);
         self.0.change_tenant(tenant.id(), TenantCommand::Update { limits, labels }).await.map(drop)
     }
 
@@ -167,21 +161,45 @@ impl Cell {
     /// # Errors
     /// `Refusal::TenantNotFound`. Also if a stopped tenant may lack acknowledged writes.
     pub async fn set_tenant_phase(&self, tenant: &Tenant, phase: TenantPhase) -> Result<(), CellError> {
-        let profile = tenant.profile();
-        let stays_suspended = profile.phase == TenantPhase::Suspended && phase == TenantPhase::Suspended;
-        let is_resumed = profile.phase == TenantPhase::Suspended && !stays_suspended;
-        if is_resumed {
-            check_no_loss(tenant, "resumed")?;
-        }
-
-        if !stays_suspended && profile.labels.contains_key(STOPPED_LABEL) {
-            tenant.check_decodable()?;
-            // First, because a label that stayed would make a later suspension look like a stop.
-            let labels = vec![(STOPPED_LABEL.to_string(), None), (RESTRICTED_LABEL.to_string(), None)];
+        // First, because a label that stayed would make a later suspension look like a stop.
+        let labels = end_of_stop(tenant, &tenant.profile(), phase)?;
+        if !labels.is_empty() {
             self.update_tenant(tenant, TenantUpdate { labels, ..TenantUpdate::default() }).await?;
         }
 
         self.0.change_tenant(tenant.id(), TenantCommand::SetPhase(phase)).await.map(drop)
+    }
+
+    /// Internal. Does the same and changes labels, in one command. Returns false, and changes
+    /// nothing, if the tenant's phase or labels are no longer those of `seen`.
+    ///
+    /// # Errors
+    /// Those of [`Cell::set_tenant_phase`], and `Refusal::TooManyLabels`.
+    /// `ArrivalRefusal::NotCapable` below cluster version 11.
+    #[doc(hidden)]
+    pub async fn change_tenant_phase(
+        &self,
+        tenant: &Tenant,
+        seen: &Profile,
+        phase: TenantPhase,
+        mut labels: Vec<(String, Option<String>)>,
+    ) -> Result<bool, CellError> {
+        if !self.0.store.rules().change_phase_with_labels() {
+            return Err(Refusal::from(ArrivalRefusal::NotCapable).into());
+        }
+        if seen.is_stand_in() {
+            return Err(CellError::undecodable());
+        }
+
+        labels.extend(end_of_stop(tenant, seen, phase)?);
+        make_room(seen, &mut labels);
+
+        let change = PhaseChange { seen_phase: seen.phase, seen_labels: seen.labels.clone(), phase, labels };
+        match self.0.propose_to_tenant(tenant.id(), LifeCommand::ChangePhase(Box::new(change)).into()).await {
+            Ok(_) => Ok(true),
+            Err(CellError::Refused(PhaseChange::OUTDATED)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Refuses one certificate of a tenant until `ends_at_ms`.
@@ -246,6 +264,34 @@ impl Cell {
     }
 }
 
+/// Lets the hidden label give way, so that an administrator has room for all of their own.
+fn make_room(profile: &Profile, labels: &mut Vec<(String, Option<String>)>) {
+    let added = labels.iter().filter(|(name, value)| value.is_some() && !profile.labels.contains_key(name));
+    if profile.labels.len() + added.count() > LABELS_MAX {
+        labels.push((HAD_CLIENTS_LABEL.to_string(), None));
+    }
+}
+
+/// Checks that a tenant may have this phase. Returns the removal of its labels of a stop, if the
+/// phase ends one.
+fn end_of_stop(
+    tenant: &Tenant,
+    profile: &Profile,
+    phase: TenantPhase,
+) -> Result<Vec<(String, Option<String>)>, CellError> {
+    let stays_suspended = profile.phase == TenantPhase::Suspended && phase == TenantPhase::Suspended;
+    let is_resumed = profile.phase == TenantPhase::Suspended && !stays_suspended;
+    if is_resumed {
+        check_no_loss(tenant, "resumed")?;
+    }
+
+    if stays_suspended || !profile.labels.contains_key(STOPPED_LABEL) {
+        return Ok(Vec::new());
+    }
+    tenant.check_decodable()?;
+    Ok(vec![(STOPPED_LABEL.to_string(), None), (RESTRICTED_LABEL.to_string(), None)])
+}
+
 /// Refuses a change after which nobody would keep the writes that a tenant may lack.
 pub(crate) fn check_no_loss(tenant: &Tenant, refused: &str) -> Result<(), CellError> {
     // Nobody can accept a loss in settings that cannot be decoded, and only a deletion mends those.
@@ -277,9 +323,14 @@ impl Inner {
             self.propose(tenant, Command::Tenant(TenantCommand::Update { limits: Vec::new(), labels })).await?;
         }
 
+        self.propose_to_tenant(tenant, Command::Tenant(command)).await
+    }
+
+    /// Proposes a change of a tenant, and does so again after a move has been given up.
+    async fn propose_to_tenant(&self, tenant: TenantId, command: Command) -> Result<(TenantId, bool), CellError> {
         let deadline = tokio::time::Instant::now() + self.request_timeout;
         loop {
-            match self.propose(tenant, Command::Tenant(command.clone())).await?.result {
+            match self.propose(tenant, command.clone()).await?.result {
                 // If the tenant has left by then, the next attempt is refused for good.
                 Err(Refusal::Paused) => match self.decided(tenant, deadline).await {
                     Ok(()) | Err(CellError::Moved) => {}

@@ -248,19 +248,21 @@ impl Inner {
     /// Returns what the release of the cluster version `number` could not serve, each with its
     /// remedy.
     fn obstacles(&self, number: u32) -> Vec<String> {
-        let has_headroom = Rules::of_number(number).is_some_and(Rules::are_contained);
-        let obstacles =
-            self.store.tenants().into_iter().filter_map(|(id, name)| self.obstacle_of(id, &name, has_headroom));
+        let older = Rules::of_number(number).unwrap_or(Rules::FIRST);
+        let obstacles = self.store.tenants().into_iter().filter_map(|(id, name)| self.obstacle_of(id, &name, older));
         obstacles.take(OBSTACLES_MAX).collect()
     }
 
-    fn obstacle_of(&self, id: TenantId, name: &str, has_headroom: bool) -> Option<String> {
+    fn obstacle_of(&self, id: TenantId, name: &str, older: Rules) -> Option<String> {
         let tenant = self.store.reader(id)?;
-        if let Some(loss) = Loss::of_profile(&tenant.profile()) {
+        if !older.record_all_skips()
+            && let Some(loss) = Loss::of_profile(&tenant.profile())
+        {
             return Some(format!("it would resume {name:?}, although {}", loss.describe(name, name)));
         }
 
-        let is_too_full = !has_headroom && self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left();
+        let is_too_full =
+            !older.are_contained() && self.store.is_too_full_to_lower(&tenant) && !tenant.profile().has_left();
         if !is_too_full {
             return None;
         }

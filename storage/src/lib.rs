@@ -62,6 +62,8 @@ pub mod zones;
 pub use crate::apply::{Copier, NoObserver, Observer, StateMachine, TenantChange, next_second_ms};
 pub use crate::command::access::AccessCommand;
 pub use crate::command::life::{CellRecord, LifeCommand};
+#[doc(hidden)]
+pub use crate::command::phase::PhaseChange;
 pub use crate::command::reply;
 pub use crate::command::reply::{Outcome, Reply};
 pub use crate::command::{ArrivalCommand, Command, Envelope, MembersCommand, TenantCommand};

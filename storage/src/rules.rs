@@ -62,7 +62,10 @@ impl Rules {
 
     /// One tenant endangers no other. The bounds of a command count bytes, a tenant whose command
     /// ends members is stopped, and a full tenant can finish its deletions.
-    const CONTAINED: Rules = Rules(9);
+    ///
+    /// Internal, and public for the tests of going back.
+    #[doc(hidden)]
+    pub const CONTAINED: Rules = Rules(9);
 
     /// Large values lie in RocksDB's blob files, which the release before would neither verify nor
     /// clean up. An administrator can have a command of the cell skipped, and nothing refuses the
@@ -70,12 +73,15 @@ impl Rules {
     /// locks and elections.
     pub(crate) const WITH_BLOB_FILES: Rules = Rules(10);
 
+    /// One conditional command changes a tenant's phase together with its labels.
+    const WITH_PHASE_CHANGES: Rules = Rules(11);
+
     /// Newest rules that this release knows.
-    pub const NEWEST: Rules = Rules::WITH_BLOB_FILES;
+    pub const NEWEST: Rules = Rules::WITH_PHASE_CHANGES;
 
     /// Internal. Newest rules that the release before knows.
     #[doc(hidden)]
-    pub const OF_RELEASE_BEFORE: Rules = Rules::CONTAINED;
+    pub const OF_RELEASE_BEFORE: Rules = Rules::WITH_BLOB_FILES;
 
     /// Internal. Oldest rules to which a cell can be lowered.
     #[doc(hidden)]
@@ -151,6 +157,13 @@ impl Rules {
 
     pub(crate) fn have_headroom_for_candidates(self) -> bool {
         self >= Rules::WITH_BLOB_FILES
+    }
+
+    /// Internal. Returns true if all members know a `PhaseChange`. Until then none may be proposed,
+    /// because earlier releases could not read it.
+    #[doc(hidden)]
+    pub fn change_phase_with_labels(self) -> bool {
+        self >= Rules::WITH_PHASE_CHANGES
     }
 
     fn are_bounded(self) -> bool {

@@ -330,6 +330,7 @@ requests! {
         words.add_labels(&request.labels);
     },
     GetTenantRequest(name),
+    GetTenantFactsRequest(name),
     ListTenantsRequest => |request, words| {
         words.add_labels(&request.labels);
         words.add_if_set("deleting", request.deleting);
@@ -345,6 +346,16 @@ requests! {
         match api::State::try_from(request.state) {
             Ok(state) => words.add("state", state.as_str_name()),
             Err(_) => words.add("state", request.state),
+        }
+    },
+    ChangeTenantStateRequest(name) => |request, words| {
+        match api::State::try_from(request.state) {
+            Ok(state) => words.add("state", state.as_str_name()),
+            Err(_) => words.add("state", request.state),
+        }
+        words.add_labels(&request.labels);
+        for name in &request.remove_labels {
+            words.add_text("remove_label", name);
         }
     },
     DeleteTenantRequest(name) => |request, words| {
@@ -514,9 +525,11 @@ responses! {
         words.add("id", response.tenant.as_ref().map_or(0, |tenant| tenant.id));
     },
     GetTenantResponse,
+    GetTenantFactsResponse,
     ListTenantsResponse,
     UpdateTenantResponse,
     SetTenantStateResponse,
+    ChangeTenantStateResponse => |response, words| words.add("changed", response.is_changed),
     DeleteTenantResponse => |response, words| words.add("deleted", response.deleted),
     GetUsageResponse,
     TopResponse,

@@ -223,6 +223,8 @@ calls! {
     ReadOnly list_all_tenants(ListAllTenantsRequest) -> Messages<api::ListAllTenantsResponse> = list_all,
     Full update_tenant(UpdateTenantRequest) -> api::UpdateTenantResponse = update,
     Full set_tenant_state(SetTenantStateRequest) -> api::SetTenantStateResponse = set_state,
+    Full change_tenant_state(ChangeTenantStateRequest) -> api::ChangeTenantStateResponse = change_state,
+    ReadOnly get_tenant_facts(GetTenantFactsRequest) -> api::GetTenantFactsResponse = facts,
     Full delete_tenant(DeleteTenantRequest) -> api::DeleteTenantResponse = delete,
     ReadOnly get_usage(GetUsageRequest) -> api::GetUsageResponse = prefixes,
     Full revoke_credentials(RevokeCredentialsRequest) -> api::RevokeCredentialsResponse = revoke,

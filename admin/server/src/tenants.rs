@@ -1,14 +1,15 @@
 //! The calls that create, list, change and delete tenants, and how a tenant is described.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use tenure_admin_api::{FALLEN_BACK_LABEL, fallen_back, v1 as api};
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
-use tenure_cell::{Cell, Tenant, TenantUpdate, may_be_deleted};
+use tenure_cell::{Cell, StatusReason, Tenant, TenantUpdate, may_be_deleted};
 use tenure_storage::profile::HAD_CLIENTS_LABEL;
-use tenure_storage::{Labels, Limit, TenantPhase, Transit};
+use tenure_storage::{Labels, Limit, Profile, TenantPhase, Transit};
 use tonic::Status;
 
 use crate::convert::{hex, limits_of, tenant_limits, to_limits, to_lineage};
@@ -25,7 +26,7 @@ const LABEL_BYTES_MAX: usize = 253;
 
 pub(super) fn no_tenant(name: &str) -> Status {
     let text = format!("there is no tenant {name:?}: see the list of tenants");
-    tenure_cell::StatusReason::NoTenant.given_for(Status::not_found(text))
+    StatusReason::NoTenant.given_for(Status::not_found(text))
 }
 
 fn limit_named(name: &str) -> Result<Limit, Status> {
@@ -58,6 +59,47 @@ pub(super) fn state_of(phase: TenantPhase) -> api::State {
         TenantPhase::ReadOnly => api::State::ReadOnly,
         TenantPhase::Suspended => api::State::Suspended,
     }
+}
+
+fn phase_of(state: api::State) -> Result<TenantPhase, Status> {
+    match state {
+        api::State::Active => Ok(TenantPhase::Active),
+        api::State::ReadOnly => Ok(TenantPhase::ReadOnly),
+        api::State::Suspended => Ok(TenantPhase::Suspended),
+        api::State::Deleting | api::State::Unspecified => {
+            Err(Status::invalid_argument("state: want ACTIVE, READ_ONLY or SUSPENDED"))
+        }
+    }
+}
+
+/// Refuses to let clients into a tenant from which an etcd has taken over.
+fn check_one_store(name: &str, profile: &Profile, phase: TenantPhase) -> Result<(), Status> {
+    if phase != TenantPhase::Suspended && profile.labels.contains_key(FALLEN_BACK_LABEL) {
+        return Err(Status::failed_precondition(fallen_back(name)));
+    }
+    Ok(())
+}
+
+/// Gives the refusal of a cell below cluster version 11 its own words.
+fn old_members(error: CellError) -> Status {
+    let status = Status::from(error);
+    if StatusReason::of(&status) != Some(StatusReason::OldMembers) {
+        return status;
+    }
+    let text = "this call needs cluster version 11: finish the upgrade, or call UpdateTenant and SetTenantState";
+    StatusReason::OldMembers.given_for(Status::failed_precondition(text))
+}
+
+fn shown_labels(profile: &Profile) -> HashMap<String, String> {
+    profile.labels.clone().into_iter().filter(|(name, _)| name != HAD_CLIENTS_LABEL).collect()
+}
+
+fn label_changes(set: HashMap<String, String>, removed: Vec<String>) -> Vec<(String, Option<String>)> {
+    let mut changes = Vec::from_iter(removed.into_iter().map(|name| (name, None)));
+    changes.extend(set.into_iter().map(|(name, value)| (name, Some(value))));
+    // The same request must give the same order each time it is tried.
+    changes.sort();
+    changes
 }
 
 /// Returns the tenants whose names come after this one, ordered by name. They are looked up as they
@@ -126,7 +168,7 @@ impl AdminCalls {
             state: state_of(profile.phase).into(),
             limits: Some(to_limits(|limit| profile.limits.get(limit))),
             effective_limits: Some(to_limits(effective)),
-            labels: profile.labels.clone().into_iter().filter(|(name, _)| name != HAD_CLIENTS_LABEL).collect(),
+            labels: shown_labels(&profile),
             created_at_ms: profile.created_at_ms,
             usage: Some(self.usage(tenant)),
             credentials_valid_from_ms: profile.credentials_valid_from_ms,
@@ -220,11 +262,7 @@ impl AdminCalls {
         check_labels(&request.labels)?;
 
         let limits = limit_changes(&request.reset_limits, request.limits)?;
-        let mut update = TenantUpdate { limits, ..TenantUpdate::default() };
-        update.labels.extend(request.remove_labels.into_iter().map(|name| (name, None)));
-        update.labels.extend(request.labels.into_iter().map(|(name, value)| (name, Some(value))));
-        // The same request must give the same order each time it is tried.
-        update.labels.sort();
+        let update = TenantUpdate { limits, labels: label_changes(request.labels, request.remove_labels) };
 
         let tenant = self.served(&request.name).await?;
         self.cell.update_tenant(&tenant, update).await?;
@@ -235,22 +273,47 @@ impl AdminCalls {
         &self,
         request: api::SetTenantStateRequest,
     ) -> Result<api::SetTenantStateResponse, Status> {
-        let phase = match request.state() {
-            api::State::Active => TenantPhase::Active,
-            api::State::ReadOnly => TenantPhase::ReadOnly,
-            api::State::Suspended => TenantPhase::Suspended,
-            api::State::Deleting | api::State::Unspecified => {
-                return Err(Status::invalid_argument("state: want ACTIVE, READ_ONLY or SUSPENDED"));
-            }
-        };
-
+        let phase = phase_of(request.state())?;
         let tenant = self.served(&request.name).await?;
-        if phase != TenantPhase::Suspended && tenant.profile().labels.contains_key(FALLEN_BACK_LABEL) {
-            return Err(Status::failed_precondition(fallen_back(&request.name)));
-        }
+        check_one_store(&request.name, &tenant.profile(), phase)?;
 
         self.cell.set_tenant_phase(&tenant, phase).await?;
         Ok(api::SetTenantStateResponse { tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn change_state(
+        &self,
+        request: api::ChangeTenantStateRequest,
+    ) -> Result<api::ChangeTenantStateResponse, Status> {
+        let phase = phase_of(request.state())?;
+        check_labels(&request.labels)?;
+
+        // The checks judge one profile, and the command holds only for that profile.
+        let tenant = self.served(&request.name).await?;
+        let profile = tenant.profile();
+        let is_as_seen = tenant.id().0 == request.seen_id
+            && state_of(profile.phase) == request.seen_state()
+            && shown_labels(&profile) == request.seen_labels;
+
+        let mut is_changed = false;
+        if is_as_seen {
+            check_one_store(&request.name, &profile, phase)?;
+            let labels = label_changes(request.labels, request.remove_labels);
+            is_changed = self.cell.change_tenant_phase(&tenant, &profile, phase, labels).await.map_err(old_members)?;
+        }
+        Ok(api::ChangeTenantStateResponse { is_changed, tenant: Some(self.describe(&tenant)) })
+    }
+
+    pub(super) async fn facts(
+        &self,
+        request: api::GetTenantFactsRequest,
+    ) -> Result<api::GetTenantFactsResponse, Status> {
+        let tenant = self.tenant(&request.name).await?;
+        let facts = api::TenantFacts {
+            tenant: Some(self.describe(&tenant)),
+            has_had_clients: tenant.profile().labels.contains_key(HAD_CLIENTS_LABEL),
+        };
+        Ok(api::GetTenantFactsResponse { facts: Some(facts) })
     }
 
     pub(super) async fn delete(&self, request: api::DeleteTenantRequest) -> Result<api::DeleteTenantResponse, Status> {

@@ -22,8 +22,8 @@ use parking_lot::{Mutex, RwLock};
 use tenure_raft_server as raft;
 use tenure_raft_server::transport::peers::Peers;
 use tenure_storage::{
-    AccessCommand, ArrivalCommand, Caller, Command, Envelope, Fault, Outcome, Refusal, Reply, RocksEngine, Store,
-    TenantId, TenantReader, Transit,
+    AccessCommand, ArrivalCommand, Caller, Command, Envelope, Fault, LifeCommand, Outcome, Refusal, Reply, RocksEngine,
+    Store, TenantId, TenantReader, Transit,
 };
 use tenure_tasks::Supervisor;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -266,6 +266,8 @@ impl Inner {
     /// Returns a command as it goes into the log, with its lane and its cost there.
     fn wrap(&self, tenant: TenantId, caller: Caller, command: Command) -> Result<(Bytes, u32, usize), CellError> {
         let lane = match &command {
+            // A suspension must not wait behind the flood that it is meant to end.
+            Command::Access(AccessCommand::Life(life)) if matches!(**life, LifeCommand::ChangePhase(_)) => CELL_LANE,
             Command::Access(AccessCommand::Life(_)) => tenant.0,
             Command::Tenant(_)
             | Command::Configure { .. }

@@ -6,8 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, T
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
-use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, ERASED_LABEL, LEFT_LABEL, PLANE_LABEL};
+use tenure_provisioner::fleet::labels::{LabelOwner, owner_of};
 use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
@@ -381,17 +380,10 @@ impl TenantObject {
     pub(crate) fn labels_in_cell(&self) -> HashMap<String, String> {
         let plain =
             |(name, value): (&String, &String)| (name.clone(), plain_label(name, value).unwrap_or(value.clone()));
-        // Ours come last, so that they replace others of their names.
-        let mut labels: HashMap<_, _> = self.spec.labels.iter().map(plain).chain(self.owner_labels()).collect();
-
-        labels.remove(STAND_IN_LABEL);
-        labels.remove(OPERATOR_SUSPENSION_LABEL);
-        labels.retain(|name, _| !is_label_of_stop(name));
-        labels.remove(BEHIND_BACKUP_LABEL);
-        labels.remove(PLANE_LABEL);
-        labels.remove(ANCHOR_LABEL);
-        labels.remove(LEFT_LABEL);
-        labels.remove(ERASED_LABEL);
+        let mut labels: HashMap<_, _> = self.spec.labels.iter().map(plain).collect();
+        // Whoever writes a spec must not forge a record.
+        labels.retain(|name, _| !owner_of(name).is_some_and(LabelOwner::is_program));
+        labels.extend(self.owner_labels());
 
         let history = self.spec.kamaji.as_ref().map(|offer| offer.history_seconds.to_string());
         for (name, value) in [(HISTORY_LABEL, history), (SOURCE_LABEL, self.source_hash())] {

@@ -27,6 +27,8 @@ mod plan;
 mod plane_data;
 mod plane_fate;
 mod plane_record;
+#[cfg(test)]
+mod races;
 mod saved_secrets;
 mod settings;
 mod source;

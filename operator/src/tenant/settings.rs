@@ -4,11 +4,8 @@
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::hosted::{BEHIND_BACKUP_LABEL, OPERATOR_SUSPENSION_LABEL, is_label_of_stop};
-use tenure_provisioner::fleet::labels::{
-    ANCHOR_LABEL, ERASED_LABEL, HAD_CLIENTS_LABEL, LEFT_LABEL, PLANE_LABEL, warning_of,
-};
-use tenure_provisioner::fleet::{HISTORY_LABEL, PROTECTED_LABEL, plain_label};
+use tenure_provisioner::fleet::labels::{ERASED_LABEL, LabelOwner, owner_of, warning_of};
+use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::steps::TenantScope;
 use super::suspension::set_state;
@@ -30,13 +27,7 @@ pub(super) async fn settle(
     let operator = scope.operator;
     let object = &scope.object;
 
-    let state = match (by, object.spec.state) {
-        (Suspender::Nobody, WantedState::Active) => api::State::Active,
-        (Suspender::Nobody, WantedState::ReadOnly) => api::State::ReadOnly,
-        (Suspender::Spec | Suspender::Namespace, _) if is_fenced => api::State::ReadOnly,
-        _ => api::State::Suspended,
-    };
-    if set_state(link, tenant, state, by).await? {
+    if set_state(link, tenant, wanted_state(object, by, is_fenced), by).await? {
         let has_new_suspender = object.status.as_ref().is_some_and(|before| before.suspended_by != Some(by));
         if has_new_suspender {
             scope.event("Updated", "set the state").await;
@@ -45,37 +36,16 @@ pub(super) async fn settle(
         }
     }
 
-    let mut labels = object.labels_in_cell();
-    if let Some(value) = tenant.labels.get(PROTECTED_LABEL) {
-        labels.insert(PROTECTED_LABEL.to_string(), value.clone());
-    }
-    // An erased tenant keeps its history, because that has the way back.
-    if tenant.labels.contains_key(ERASED_LABEL) {
-        labels.remove(HISTORY_LABEL);
-    }
-
-    let mut present = tenant.labels.clone();
-    present.remove(PLANE_LABEL);
-    present.remove(ANCHOR_LABEL);
-    present.remove(LEFT_LABEL);
-    present.remove(ERASED_LABEL);
-    present.remove(OPERATOR_SUSPENSION_LABEL);
-    // Only the cell sets these labels, and only an administrator removes them.
-    present.retain(|name, _| !is_label_of_stop(name));
-    present.remove(BEHIND_BACKUP_LABEL);
-    present.remove(HAD_CLIENTS_LABEL);
-
     // Limits that are not allowed must not keep the labels back, because the cell compacts by one.
     let highest = &link.object.spec.max_limits;
     let allowed =
         limits_of(&object.spec.limits).and_then(|limits| check_within(&limits, highest, &link.name).map(|()| limits));
     let limits = allowed.clone().unwrap_or_else(|_| kept_limits(tenant.limits.unwrap_or_default(), highest));
-    if tenant.limits.unwrap_or_default() != limits || present != labels {
+    let labels = label_changes(object, tenant);
+    if tenant.limits.unwrap_or_default() != limits || !labels.labels.is_empty() || !labels.remove_labels.is_empty() {
         let unset = TENANT_LIMITS.iter().filter(|limit| (limit.get)(&limits).is_none());
         let reset_limits = unset.map(|limit| limit.name.to_string()).collect();
-        let remove_labels = present.into_keys().filter(|label| !labels.contains_key(label)).collect();
-        let name = tenant.name.clone();
-        let update = api::UpdateTenantRequest { name, limits: Some(limits), reset_limits, labels, remove_labels };
+        let update = api::UpdateTenantRequest { limits: Some(limits), reset_limits, ..labels };
         link.client.update_tenant(update).await?;
         report(operator, object, "limits and labels").await;
     }
@@ -83,6 +53,34 @@ pub(super) async fn settle(
     warn_of_labels(operator, object).await;
     let understood = object.labels_in_cell().iter().try_for_each(|(name, value)| plain_label(name, value).map(drop));
     allowed.and(understood.map_err(|message| Problem::new(Reason::InvalidSpec, message)))
+}
+
+pub(super) fn wanted_state(object: &TenantObject, by: Suspender, is_fenced: bool) -> api::State {
+    match (by, object.spec.state) {
+        (Suspender::Nobody, WantedState::Active) => api::State::Active,
+        (Suspender::Nobody, WantedState::ReadOnly) => api::State::ReadOnly,
+        (Suspender::Spec | Suspender::Namespace, _) if is_fenced => api::State::ReadOnly,
+        _ => api::State::Suspended,
+    }
+}
+
+/// Returns the request that gives a tenant the labels of its spec. It names only labels that
+/// differ, because another label may have changed since the tenant was read.
+pub(super) fn label_changes(object: &TenantObject, tenant: &api::Tenant) -> api::UpdateTenantRequest {
+    let mut labels = object.labels_in_cell();
+    // An erased tenant keeps its history, because that has the way back.
+    if tenant.labels.contains_key(ERASED_LABEL) {
+        labels.remove(HISTORY_LABEL);
+    }
+
+    let is_unwanted = |name: &&String| owner_of(name) == Some(LabelOwner::User) && !labels.contains_key(*name);
+    let remove_labels = tenant.labels.keys().filter(is_unwanted).cloned().collect();
+
+    labels.retain(|name, value| match tenant.labels.get(name) {
+        Some(present) => present != value && owner_of(name) != Some(LabelOwner::Administrator),
+        None => true,
+    });
+    api::UpdateTenantRequest { name: tenant.name.clone(), labels, remove_labels, ..Default::default() }
 }
 
 /// Warns of misspelt labels, once for each spec.

@@ -9,6 +9,7 @@ use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::{OPERATOR_SUSPENSION_LABEL, has_fallen_back, is_suspended_by_hand};
 use tenure_provisioner::fleet::is_unanswered;
+use tenure_provisioner::fleet::state_change::{StateChange, StateOutcome, change_state};
 
 use crate::api::tenant::{SUSPENDED_LABEL, Suspender, TenantObject, TenantObjectStatus, WantedState};
 use crate::context::{Operator, READY};
@@ -72,14 +73,22 @@ pub(super) async fn suspender(
     object: &TenantObject,
     tenant: &api::Tenant,
 ) -> Result<Suspender, Problem> {
-    if is_by_administrator(object, tenant) {
-        return Ok(Suspender::Administrator);
-    }
     let namespace = operator.cluster_api::<Namespace>().get_metadata(&object.namespace().unwrap_or_default()).await?;
-    if namespace.labels().get(SUSPENDED_LABEL).is_some_and(|value| value != "false") {
-        return Ok(Suspender::Namespace);
+    let is_namespace_suspended = namespace.labels().get(SUSPENDED_LABEL).is_some_and(|value| value != "false");
+    Ok(suspender_among(object, tenant, is_namespace_suspended))
+}
+
+/// Returns the strongest of those who want the tenant suspended.
+pub(super) fn suspender_among(object: &TenantObject, tenant: &api::Tenant, is_namespace_suspended: bool) -> Suspender {
+    if is_by_administrator(object, tenant) {
+        Suspender::Administrator
+    } else if is_namespace_suspended {
+        Suspender::Namespace
+    } else if matches!(object.spec.state, WantedState::Suspended) {
+        Suspender::Spec
+    } else {
+        Suspender::Nobody
     }
-    Ok(if matches!(object.spec.state, WantedState::Suspended) { Suspender::Spec } else { Suspender::Nobody })
 }
 
 /// Returns the tenant as it is now. Ends the reconcile if an administrator has suspended or resumed
@@ -92,40 +101,42 @@ pub(super) async fn read_again(link: &mut CellLink, before: &api::Tenant) -> Res
     Ok(now)
 }
 
-/// Gives a tenant a state. Returns whether it had another one. The label of the operator's own
-/// suspension is there for as long as that suspension is.
+/// Returns the change that gives a tenant a state, unless the tenant has that state. The label of
+/// the operator's own suspension is there for as long as that suspension is.
+pub(super) fn state_change(tenant: &api::Tenant, state: api::State, by: Suspender) -> Option<StateChange> {
+    let label = OPERATOR_SUSPENSION_LABEL.to_string();
+    let is_own = state == api::State::Suspended && by != Suspender::Administrator;
+    let is_labelled = tenant.labels.contains_key(&label);
+
+    let mut change = StateChange::to(state);
+    match (is_own, is_labelled) {
+        (true, false) => change.labels = own_label(tenant).labels,
+        (false, true) => change.remove_labels.push(label),
+        _ if tenant.state() == state => return None,
+        _ => {}
+    }
+    Some(change)
+}
+
+/// Gives a tenant a state. Returns whether it had another one. Ends the reconcile if the tenant has
+/// changed since it was read, because the reconcile might undo that change.
 pub(super) async fn set_state(
     link: &mut CellLink,
     tenant: &api::Tenant,
     state: api::State,
     by: Suspender,
 ) -> Result<bool, Problem> {
-    let name = tenant.name.clone();
-    let label = OPERATOR_SUSPENSION_LABEL.to_string();
-    let is_own = state == api::State::Suspended && by != Suspender::Administrator;
-    let is_labelled = tenant.labels.contains_key(&label);
-    if tenant.state() == state && is_own == is_labelled {
-        return Ok(false);
-    }
-
-    read_again(link, tenant).await?;
-
-    let mut labelled = Ok(());
-    if is_own && !is_labelled {
+    let Some(change) = state_change(tenant, state, by) else { return Ok(false) };
+    match change_state(link, tenant, &change).await {
+        Ok(StateOutcome::AtOnce(_) | StateOutcome::InSteps(_)) => Ok(tenant.state() != state),
+        Ok(StateOutcome::Outdated(_)) => Err(Problem::new(Reason::Outdated, "the tenant has changed meanwhile")),
         // A tenant without room for the label is suspended all the same.
-        labelled = link.client.update_tenant(own_label(tenant)).await.map(drop);
+        Err(refusal) if !change.labels.is_empty() && !is_unanswered(&refusal) => {
+            change_state(link, tenant, &StateChange::to(state)).await?;
+            Err(refusal.into())
+        }
+        Err(failure) => Err(failure.into()),
     }
-    let has_answered = !labelled.as_ref().is_err_and(is_unanswered);
-    if tenant.state() != state && has_answered {
-        link.client.set_tenant_state(api::SetTenantStateRequest { name: name.clone(), state: state.into() }).await?;
-    }
-    if !is_own && is_labelled {
-        let unlabel = api::UpdateTenantRequest { name, remove_labels: vec![label], ..Default::default() };
-        link.client.update_tenant(unlabel).await?;
-    }
-
-    labelled?;
-    Ok(tenant.state() != state)
 }
 
 /// Suspends the tenant of an object whose deletion waits, if its Namespace says so. The namespace

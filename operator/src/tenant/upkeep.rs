@@ -58,6 +58,9 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
 
     let settled = settings::settle(scope, &mut link, &tenant, suspender, is_fenced).await;
     // A new tenant is suspended before its first Secret exists. Kamaji's fence does the same.
+    if settled.as_ref().is_err_and(|problem| problem.reason == Reason::Outdated) {
+        return settled;
+    }
     let written = match (&reach, &scope.object.spec.kamaji) {
         (Ok(reach), None) => credentials::write(scope, &mut link, reach, &tenant, None).await.map(|()| None),
         _ => offered,

@@ -276,6 +276,16 @@ impl Reached {
         }
     }
 
+    /// Internal. Returns the later facts about a tenant. `None`: the member is of 0.5.0 or before.
+    ///
+    /// # Errors
+    /// [`CellsError::Call`].
+    #[doc(hidden)]
+    pub async fn tenant_facts(&mut self, name: &str) -> Result<Option<api::TenantFacts>, CellsError> {
+        let answer = call!(self.get_tenant_facts(api::GetTenantFactsRequest { name: name.to_string() }));
+        Ok(empty_if_unknown(answer)?.facts)
+    }
+
     /// Returns the tenants of all pages of a list.
     ///
     /// # Errors

@@ -25,17 +25,6 @@ pub const OPERATOR_SUSPENSION_LABEL: &str = "tenure.dev/suspended-by-operator";
 #[doc(hidden)]
 pub const STOPPED_LABEL: &str = tenure_storage::profile::STOPPED_LABEL;
 
-/// Internal. The label of a tenant that has lost what its backup has.
-#[doc(hidden)]
-pub const BEHIND_BACKUP_LABEL: &str = tenure_archive::going_back::BEHIND_BACKUP_LABEL;
-
-/// Internal. Returns whether a label says why a tenant is stopped, or what the tenant lacks.
-/// After a fall-back it lacks the etcd's writes.
-#[doc(hidden)]
-pub fn is_label_of_stop(name: &str) -> bool {
-    tenure_storage::missing::is_label_of_stop(name) || name == tenure_admin_api::FALLEN_BACK_LABEL
-}
-
 /// Internal. Returns why the cell has stopped a tenant, if it has.
 #[doc(hidden)]
 pub fn stopped_because(tenant: &api::Tenant) -> Option<&str> {

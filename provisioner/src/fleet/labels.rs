@@ -2,6 +2,8 @@
 //!
 //! A label is a setting without a schema, so a misspelt one would do nothing in silence. A test
 //! writes the table into the manual.
+//!
+//! The table also says who owns each label. The operator and `tenurectl` keep no list of their own.
 
 use std::time::Duration;
 
@@ -48,43 +50,111 @@ enum LabelType {
     Record,
 }
 
-/// A name that ends with a hyphen stands for all that begin with it. The last column is the label's
-/// meaning, for the manual.
-const LABELS: [(&str, LabelType, &str); 29] = [
-    (HISTORY_LABEL, LabelType::Seconds, "The cell compacts the tenant, and keeps so much history."),
-    (IDLE_LABEL, LabelType::Boolean, "The tenant needs no connected client."),
-    (PROTECTED_LABEL, LabelType::Mark, "The tenant is neither deleted nor replaced."),
-    (WHEN_FULL_LABEL, LabelType::WhenFull, "Whether a full tenant stays alive, or gets etcd's alarm."),
-    (UNSCHEDULABLE_LABEL, LabelType::Mark, "On `default`: the cell is cordoned."),
-    (TENANTS_LABEL, LabelType::Size, "On `default`: the cell's capacity in tenants."),
-    (STORED_BYTES_LABEL, LabelType::Size, "On `default`: the cell's capacity in bytes."),
-    (STOPPED_LABEL, LabelType::Record, "the cell"),
-    (RESTRICTED_LABEL, LabelType::Record, "the cell"),
-    (MISSING_WRITES_LABEL, LabelType::Record, "the cell"),
-    (KEPT_BACKUP_LABEL, LabelType::Record, "the cell"),
-    (KEPT_STATE_LABEL, LabelType::Record, "the cell"),
-    (BEHIND_BACKUP_LABEL, LabelType::Record, "the cell"),
-    (HAD_CLIENTS_LABEL, LabelType::Record, "the cell"),
-    (CLOCK_OFF_LABEL, LabelType::Record, "the cell"),
-    ("tenure.dev/address-", LabelType::Record, "the cell"),
-    (ZONE_LABEL_PREFIX, LabelType::Record, "the cell"),
-    (PLANE_LABEL, LabelType::Record, "the operator"),
-    (ANCHOR_LABEL, LabelType::Record, "the operator"),
-    (LEFT_LABEL, LabelType::Record, "the operator"),
-    (ERASED_LABEL, LabelType::Record, "the operator"),
-    (OBJECT_NAMESPACE_LABEL, LabelType::Record, "the operator"),
-    (OBJECT_NAME_LABEL, LabelType::Record, "the operator"),
-    (OPERATOR_SUSPENSION_LABEL, LabelType::Record, "the operator"),
-    ("tenure.dev/source", LabelType::Record, "the operator"),
-    ("tenure.dev/stands-in-for", LabelType::Record, "the operator"),
-    (FALLEN_BACK_LABEL, LabelType::Record, "`tenurectl`"),
-    ("tenure.dev/taken-over", LabelType::Record, "`tenurectl`"),
-    ("tenure.dev/verifies", LabelType::Record, "`tenurectl`"),
+/// Who sets and removes a label.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LabelOwner {
+    /// A person, or the spec of the tenant's `Tenant` if it has one.
+    User,
+    /// The same, but only a person removes the label.
+    Administrator,
+    Cell,
+    Operator,
+    Tenurectl,
+}
+
+impl LabelOwner {
+    /// Returns whether the owner is a program, which keeps a record in the label.
+    pub fn is_program(self) -> bool {
+        !matches!(self, LabelOwner::User | LabelOwner::Administrator)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            LabelOwner::User => "you, or a Tenant's spec",
+            LabelOwner::Administrator => "you, and a Tenant's spec may add it",
+            LabelOwner::Cell => "the cell",
+            LabelOwner::Operator => "the operator",
+            LabelOwner::Tenurectl => "tenurectl",
+        }
+    }
+}
+
+/// A row of the table.
+struct Label {
+    /// A name that ends with a hyphen stands for all that begin with it.
+    name: &'static str,
+    owner: LabelOwner,
+    value: LabelType,
+    #[cfg_attr(not(test), expect(dead_code, reason = "a test writes the meaning into the manual"))]
+    meaning: &'static str,
+}
+
+const fn setting(name: &'static str, value: LabelType, meaning: &'static str) -> Label {
+    Label { name, owner: LabelOwner::User, value, meaning }
+}
+
+const fn record(name: &'static str, owner: LabelOwner) -> Label {
+    Label { name, owner, value: LabelType::Record, meaning: "Change these only where a page or a message says so." }
+}
+
+const LABELS: &[Label] = &[
+    setting(HISTORY_LABEL, LabelType::Seconds, "The cell compacts the tenant, and keeps so much history."),
+    setting(IDLE_LABEL, LabelType::Boolean, "The tenant needs no connected client."),
+    Label {
+        name: PROTECTED_LABEL,
+        owner: LabelOwner::Administrator,
+        value: LabelType::Mark,
+        meaning: "The tenant is neither deleted nor replaced.",
+    },
+    setting(WHEN_FULL_LABEL, LabelType::WhenFull, "Whether a full tenant stays alive, or gets etcd's alarm."),
+    setting(UNSCHEDULABLE_LABEL, LabelType::Mark, "On `default`: the cell is cordoned."),
+    setting(TENANTS_LABEL, LabelType::Size, "On `default`: the cell's capacity in tenants."),
+    setting(STORED_BYTES_LABEL, LabelType::Size, "On `default`: the cell's capacity in bytes."),
+    record(STOPPED_LABEL, LabelOwner::Cell),
+    record(RESTRICTED_LABEL, LabelOwner::Cell),
+    record(MISSING_WRITES_LABEL, LabelOwner::Cell),
+    record(KEPT_BACKUP_LABEL, LabelOwner::Cell),
+    record(KEPT_STATE_LABEL, LabelOwner::Cell),
+    record(BEHIND_BACKUP_LABEL, LabelOwner::Cell),
+    record(HAD_CLIENTS_LABEL, LabelOwner::Cell),
+    record(CLOCK_OFF_LABEL, LabelOwner::Cell),
+    record("tenure.dev/address-", LabelOwner::Cell),
+    record(ZONE_LABEL_PREFIX, LabelOwner::Cell),
+    record(PLANE_LABEL, LabelOwner::Operator),
+    record(ANCHOR_LABEL, LabelOwner::Operator),
+    record(LEFT_LABEL, LabelOwner::Operator),
+    record(ERASED_LABEL, LabelOwner::Operator),
+    record(OBJECT_NAMESPACE_LABEL, LabelOwner::Operator),
+    record(OBJECT_NAME_LABEL, LabelOwner::Operator),
+    record(OPERATOR_SUSPENSION_LABEL, LabelOwner::Operator),
+    record("tenure.dev/source", LabelOwner::Operator),
+    record("tenure.dev/stands-in-for", LabelOwner::Operator),
+    record(FALLEN_BACK_LABEL, LabelOwner::Tenurectl),
+    record("tenure.dev/taken-over", LabelOwner::Tenurectl),
+    record("tenure.dev/verifies", LabelOwner::Tenurectl),
 ];
 
+fn row_of(name: &str) -> Option<&'static Label> {
+    LABELS.iter().find(|known| known.name == name || (known.name.ends_with('-') && name.starts_with(known.name)))
+}
+
 fn type_of(name: &str) -> Option<LabelType> {
-    let is_meant = |known: &str| known == name || (known.ends_with('-') && name.starts_with(known));
-    LABELS.iter().find(|(known, ..)| is_meant(known)).map(|(_, of, _)| *of)
+    row_of(name).map(|label| label.value)
+}
+
+/// Returns who owns a label. Every label outside Tenure's domain is the user's. `None`: the label
+/// is misspelt, or a later release knows it.
+pub fn owner_of(name: &str) -> Option<LabelOwner> {
+    if !name.starts_with(DOMAIN) {
+        return Some(LabelOwner::User);
+    }
+    row_of(name).map(|label| label.owner)
+}
+
+/// Returns the warning for a person who sets or removes a label, if the label is a program's record.
+pub fn warning_of_record(name: &str) -> Option<String> {
+    let owner = owner_of(name).filter(|owner| owner.is_program())?.name();
+    Some(format!("the label {name} is a record that {owner} keeps: change it only where a page or a message says so"))
 }
 
 /// Returns the value of a label as the programs of every release read it: `300` for `5m`.
@@ -113,10 +183,10 @@ pub fn warning_of(name: &str, value: &str) -> Option<String> {
         Some(LabelType::Mark) if value.eq_ignore_ascii_case("false") => {
             Some(format!("the label {name} counts whatever its value is: remove the label instead"))
         }
-        Some(_) => None,
+        Some(_) => warning_of_record(name),
         None => {
             let likeness = |known: &str| strsim::jaro_winkler(given, known.trim_start_matches(DOMAIN));
-            let known = LABELS.iter().map(|(known, ..)| *known);
+            let known = LABELS.iter().map(|known| known.name);
             let nearest = known.max_by(|one, other| likeness(one).total_cmp(&likeness(other)))?;
             Some(format!("Tenure does not know the label {name:?}, so it has no effect: the nearest is {nearest}"))
         }
@@ -138,18 +208,26 @@ mod tests {
         {
             assert!(warning_of(&format!("{DOMAIN}{given}"), "1").unwrap().ends_with(meant), "{given}");
         }
-        for known in [PROTECTED_LABEL, "tenure.dev/address-0badf00d", "example.com/protect"] {
+        for known in [PROTECTED_LABEL, "example.com/protect"] {
             assert_eq!(warning_of(known, "true"), None);
         }
         assert!(warning_of(PROTECTED_LABEL, "false").is_some());
     }
 
+    #[test]
+    fn a_record_is_not_typed_in_silence() {
+        for record in [MISSING_WRITES_LABEL, "tenure.dev/address-0badf00d", OBJECT_NAME_LABEL, FALLEN_BACK_LABEL] {
+            assert!(warning_of(record, "1").unwrap().contains("is a record"), "{record}");
+        }
+        assert_eq!(warning_of_record(PROTECTED_LABEL), None);
+    }
+
     fn table() -> String {
-        let mut table = "| label | value | meaning |\n|---|---|---|\n".to_string();
-        for rows in LABELS.chunk_by(|one, next| one.2 == next.2) {
-            let names = Vec::from_iter(rows.iter().map(|(name, ..)| format!("`{}`", name.trim_start_matches(DOMAIN))));
-            let (_, of, meaning) = rows[0];
-            let value = match of {
+        let mut table = "| label | owner | value | meaning |\n|---|---|---|---|\n".to_string();
+        for rows in LABELS.chunk_by(|one, next| one.owner == next.owner && one.meaning == next.meaning) {
+            let names = Vec::from_iter(rows.iter().map(|row| format!("`{}`", row.name.trim_start_matches(DOMAIN))));
+            let Label { owner, value, meaning, .. } = &rows[0];
+            let value = match value {
                 LabelType::Mark => "any",
                 LabelType::Boolean => "`true` or `false`",
                 LabelType::Seconds => "seconds, or a duration",
@@ -157,8 +235,7 @@ mod tests {
                 LabelType::WhenFull => "`heal` or `alarm`",
                 LabelType::Record => "a record",
             };
-            let meaning = if of == LabelType::Record { format!("Only {meaning} sets these.") } else { meaning.into() };
-            table += &format!("| {} | {value} | {meaning} |\n", names.join(", "));
+            table += &format!("| {} | {} | {value} | {meaning} |\n", names.join(", "), owner.name());
         }
         table
     }

@@ -43,6 +43,8 @@ pub mod sealed;
 pub mod slowness;
 pub mod space;
 #[doc(hidden)]
+pub mod state_change;
+#[doc(hidden)]
 pub mod zones;
 
 pub use self::cell::Unanswered;

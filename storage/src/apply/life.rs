@@ -86,6 +86,9 @@ impl Registry {
             LifeCommand::LowerRules { number } => {
                 return Ok(self.lower_rules(pending, number).map(|()| Reply::Configure));
             }
+            LifeCommand::ChangePhase(change) => {
+                return Ok(self.change_phase(pending, id, *change).map(|()| Reply::Tenant { id, created: false }));
+            }
             LifeCommand::Forward { to, drops_data } => {
                 return Ok(self.forward(pending, id, to, drops_data).map(|()| Reply::Configure));
             }

@@ -8,10 +8,11 @@ use super::observer::TenantChange;
 use super::pending::{Notice, Pending};
 use super::registry::{Registered, Registry};
 use crate::command::TenantCommand;
+use crate::command::phase::PhaseChange;
 use crate::command::reply::{Outcome, Reply};
 use crate::command::stop::is_note_of_stop;
 use crate::engine::{Family, Reader};
-use crate::error::{AuthRefusal, MoveRefusal, Refusal};
+use crate::error::{ArrivalRefusal, AuthRefusal, MoveRefusal, Refusal};
 use crate::key;
 use crate::key::meta::{self, TenantRow};
 use crate::limits::{OTHER_CELL_BYTES_MAX, TENANTS_MAX};
@@ -102,6 +103,25 @@ impl Registry {
                 Ok((id, false))
             }
         })
+    }
+
+    pub(super) fn change_phase<R: Reader>(
+        &mut self,
+        pending: &mut Pending<R>,
+        id: TenantId,
+        change: PhaseChange,
+    ) -> Result<(), Refusal> {
+        // The rules may have been lowered since the command was proposed.
+        if !self.cell.rules.change_phase_with_labels() {
+            return Err(ArrivalRefusal::NotCapable.into());
+        }
+
+        let tenant = self.tenants.get(&id).ok_or(Refusal::TenantNotFound)?;
+        check_transit(&tenant.profile)?;
+
+        let profile = change.applied_to(&tenant.profile)?;
+        self.set_profile(pending, id, profile);
+        Ok(())
     }
 
     pub(super) fn create_tenant<R: Reader>(

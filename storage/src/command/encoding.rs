@@ -225,12 +225,7 @@ fn encode_tenant(w: &mut Encoder, command: &TenantCommand) {
         TenantCommand::Update { limits, labels } => {
             w.u8(2);
             encode_limit_changes(w, limits);
-            w.varint(labels.len() as u64);
-            for (name, value) in labels {
-                w.bytes(name.as_bytes());
-                w.u8(u8::from(value.is_some()));
-                w.bytes(value.as_deref().unwrap_or_default().as_bytes());
-            }
+            profile::encode_label_changes(w, labels);
         }
         TenantCommand::SetPhase(phase) => {
             w.u8(3);
@@ -277,13 +272,7 @@ fn decode_tenant(r: &mut Decoder) -> Result<TenantCommand, Fault> {
             labels: profile::decode_labels(r)?,
             created_at_ms: r.i64()?,
         },
-        2 => TenantCommand::Update {
-            limits: decode_limit_changes(r)?,
-            labels: r.list(|r| {
-                let (name, is_set, value) = (r.string()?, r.bool()?, r.string()?);
-                Ok((name, is_set.then_some(value)))
-            })?,
-        },
+        2 => TenantCommand::Update { limits: decode_limit_changes(r)?, labels: profile::decode_label_changes(r)? },
         3 => TenantCommand::SetPhase(TenantPhase::decode(r)?),
         4 => TenantCommand::RevokeSerial { serial: r.bytes()?, ends_at_ms: r.i64()?, now_ms: r.i64()? },
         5 => TenantCommand::RevokeBefore { valid_from_ms: r.i64()? },

@@ -52,7 +52,7 @@ impl Glance {
 
     /// Returns whether the command suspends or resumes its tenant, or makes it read-only.
     pub fn sets_phase(&self) -> bool {
-        matches!(self.body[..], [12, 3, ..])
+        matches!(self.body[..], [12, 3, ..] | [17, 4, 14, ..])
     }
 
     /// Returns the cluster version to which the command raises the cell.
@@ -67,7 +67,7 @@ impl Glance {
     /// Returns whether the command changes only settings. Then it has no effect on the ids that
     /// later tenants get.
     pub(crate) fn changes_only_settings(&self) -> bool {
-        matches!(self.body[..], [2 | 11 | 13 | 14, ..] | [12, 2..=5 | 8, ..] | [17, 1..=3, ..])
+        matches!(self.body[..], [2 | 11 | 13 | 14, ..] | [12, 2..=5 | 8, ..] | [17, 1..=3, ..] | [17, 4, 14, ..])
     }
 
     /// Returns the name of the call that makes such a command.
@@ -83,6 +83,7 @@ impl Glance {
             [1, ..] | [12, 1, ..] => "CreateTenant",
             [12, 2, ..] => "UpdateTenant",
             [12, 3, ..] => "SetTenantState",
+            [17, 4, 14, ..] => "ChangeTenantState",
             [12, 4 | 5, ..] => "RevokeCredentials",
             [12, 6, ..] => "DeleteTenant",
             [12, 8, ..] => "SetTrustedCa",

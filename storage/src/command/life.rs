@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::phase::PhaseChange;
 use crate::codec::{Decoder, Encoder};
 use crate::error::Fault;
 use crate::piece::HistoryEnd;
@@ -56,6 +57,9 @@ pub enum LifeCommand {
     /// Raises the revision of every tenant to that of the clock, and above the one that `known` has
     /// for its name. It needs rules 9.
     RaiseToClock { now_ms: i64, known: BTreeMap<String, i64> },
+    /// Internal. Changes the phase and the labels of the envelope's tenant. It needs rules 11.
+    #[doc(hidden)]
+    ChangePhase(Box<PhaseChange>),
 }
 
 /// A part of a cell's own state, as its backup has it.
@@ -129,6 +133,10 @@ impl LifeCommand {
                     w.i64(*revision);
                 }
             }
+            LifeCommand::ChangePhase(change) => {
+                w.u8(14);
+                change.encode(w);
+            }
             LifeCommand::Adopt { records, are_later } => {
                 w.u8(8);
                 w.varint(records.len() as u64);
@@ -180,6 +188,7 @@ impl LifeCommand {
                 now_ms: r.i64()?,
                 known: BTreeMap::from_iter(r.list(|r| Ok((r.string()?, r.i64()?)))?),
             },
+            14 => LifeCommand::ChangePhase(Box::new(PhaseChange::decode(r)?)),
             _ => return Err(r.corrupt("life command kind, or one of a later release")),
         })
     }

@@ -15,6 +15,7 @@ mod encoding;
 mod envelope;
 mod glance;
 pub(crate) mod life;
+pub(crate) mod phase;
 pub mod reply;
 mod revoke;
 pub(crate) mod stop;

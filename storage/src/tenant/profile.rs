@@ -221,6 +221,22 @@ impl TenantLimits {
 /// Labels that operators choose freely, by name.
 pub type Labels = BTreeMap<String, String>;
 
+pub(crate) fn encode_label_changes(w: &mut Encoder, labels: &[(String, Option<String>)]) {
+    w.varint(labels.len() as u64);
+    for (name, value) in labels {
+        w.bytes(name.as_bytes());
+        w.u8(u8::from(value.is_some()));
+        w.bytes(value.as_deref().unwrap_or_default().as_bytes());
+    }
+}
+
+pub(crate) fn decode_label_changes(r: &mut Decoder) -> Result<Vec<(String, Option<String>)>, Fault> {
+    r.list(|r| {
+        let (name, is_set, value) = (r.string()?, r.bool()?, r.string()?);
+        Ok((name, is_set.then_some(value)))
+    })
+}
+
 pub(crate) fn encode_labels(w: &mut Encoder, labels: &Labels) {
     w.varint(labels.len() as u64);
     for (name, value) in labels {

@@ -26,7 +26,7 @@ impl Cell {
         self.machine.install(&copy, self.index).unwrap();
     }
 
-    fn profile(&self, tenant: TenantId) -> Profile {
+    pub(crate) fn profile(&self, tenant: TenantId) -> Profile {
         Profile::clone(&self.reader(tenant).profile())
     }
 

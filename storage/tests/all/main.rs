@@ -10,6 +10,7 @@ mod headroom;
 mod large_lists;
 mod life;
 mod model;
+mod phases;
 mod point_reads;
 mod rules;
 mod size;

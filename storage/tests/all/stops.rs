@@ -66,7 +66,7 @@ fn a_batch_that_is_written_cannot_be_discarded() {
 #[test]
 fn the_record_of_missing_writes_reaches_a_tenant_that_moves_and_has_no_room_for_labels() {
     // The release before would refuse it, so a cell that holds its rules does too.
-    for (rules, is_recorded) in [(Rules::NEWEST, true), (Rules::OF_RELEASE_BEFORE, false)] {
+    for (rules, is_recorded) in [(Rules::NEWEST, true), (Rules::CONTAINED, false)] {
         let mut cell = Cell::with_first_rules();
         cell.raise_rules(rules);
         let acme = cell.create("acme");

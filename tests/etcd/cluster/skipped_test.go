@@ -74,7 +74,7 @@ func TestWritesSkippedInAReplayComeBackFromTheBackup(t *testing.T) {
 	mustSay(t, c.Members, "tenurectl tenant restore acme --at "+until, "tenant resume acme")
 	mustSay(t, c.Members, "1 of 1 stopped tenants are not resumed", "tenant resume --stopped")
 	mustSay(t, c.Members, "is not deleted, because up to 31", "tenant delete acme --yes")
-	mustSay(t, c.Members, `it would resume "acme"`, "cell downgrade")
+	mustSay(t, c.Members, `it would resume "acme"`, "cell downgrade --to 9")
 	harness.Equal(t, "the metric", scrape(t, m).sum("tenure_tenant_missing_writes"), 31)
 
 	// A restore of an earlier state accepts no loss.
@@ -181,7 +181,7 @@ func TestOneBugInManyTenants(t *testing.T) {
 				return c.Members[0].Says("has failed")
 			})
 			downgraded := make(chan string, 1)
-			go func() { downgraded <- tenurectlAt(t, c.Members, "cell", "downgrade") }()
+			go func() { downgraded <- tenurectlAt(t, c.Members, "cell", "downgrade", "--to", "9") }()
 
 			harness.Await(t, "all culprits are stopped", func() bool {
 				restartEnded(c)
@@ -194,9 +194,9 @@ func TestOneBugInManyTenants(t *testing.T) {
 			if death == "memory" {
 				// After the first kill nobody knows which puts were acknowledged.
 				stopClients()
-				mustSay(t, c.Members, "it would resume", "cell downgrade")
+				mustSay(t, c.Members, "it would resume", "cell downgrade --to 9")
 				mustSay(t, c.Members, "active", "tenant resume --stopped --accept-loss")
-				mustSay(t, c.Members, "now restart the members", "cell downgrade")
+				mustSay(t, c.Members, "now restart the members", "cell downgrade --to 9")
 				return
 			}
 			harness.Equal(t, "the way back in: "+said, strings.Contains(said, "now restart the members"), true)
@@ -264,13 +264,13 @@ func TestAdministratorsFatalCommandIsSkippedByOrder(t *testing.T) {
 	mustSay(t, c.Members, "now restart the members", "cell downgrade")
 }
 
-// The release before cannot read the order, so a held cluster version rises with it.
+// 0.4.0 cannot read the order, so a held cluster version rises with it.
 func TestSkipInAHeldCell(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.Tenured, 1, []string{"acme"})
 	m := c.Members[0]
 	harness.Await(t, "cluster version 10", func() bool { return scrape(t, m).sum("tenure_cell_rules") >= 10 })
-	mustSay(t, c.Members, "now restart the members", "cell downgrade")
+	mustSay(t, c.Members, "now restart the members", "cell downgrade --to 9")
 
 	// The command is acknowledged, and fatal only in the replay.
 	mustSay(t, c.Members, "acme", "tenant labels acme note=planted-panic")
@@ -282,6 +282,6 @@ func TestSkipInAHeldCell(t *testing.T) {
 	mustSay(t, c.Members, "the cluster version rises", "cell skip --accept-loss --entry "+entry)
 	harness.Await(t, "the member serves", m.IsReady)
 	harness.Equal(t, "the cluster version", scrape(t, m).sum("tenure_cell_rules"), 10)
-	mustSay(t, c.Members, "now restart the members", "cell downgrade")
+	mustSay(t, c.Members, "now restart the members", "cell downgrade --to 9")
 	harness.Equal(t, "the cluster version", scrape(t, m).sum("tenure_cell_rules"), 9)
 }

@@ -125,6 +125,12 @@ async fn a_directory_of_rules_that_have_no_blob_files() {
     has_everything(&unpack("without-blob-files.tar.gz", dir.path()), &[]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_rules_that_change_no_phase_with_labels() {
+    let dir = tempfile::tempdir().unwrap();
+    has_everything(&unpack("with-blob-files.tar.gz", dir.path()), &[]).await;
+}
+
 /// Checks that a member reports what `make-operated.sh` did as an operator.
 async fn is_operated(data: &Path) {
     let mut admin = admin::connect(&data.join("admin.sock"));

@@ -141,6 +141,19 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("SetTenantState", &state("acme", State::ReadOnly), "acme", "state=READ_ONLY", "OK"),
         case("SetTenantState", &state("acme", State::Suspended), "acme", "state=SUSPENDED", "OK"),
         case("SetTenantState", &state("acme", State::Deleting), "acme", "state=DELETING", "InvalidArgument"),
+        case("GetTenantFacts", &api::GetTenantFactsRequest { name: s("acme") }, "acme", "", "OK"),
+        case(
+            "ChangeTenantState",
+            &api::ChangeTenantStateRequest {
+                name: s("acme"),
+                state: State::Active.into(),
+                remove_labels: vec![s("team")],
+                ..Default::default()
+            },
+            "acme",
+            r#"state=ACTIVE remove_label="team""#,
+            "OK",
+        ),
         case("GetUsage", &usage("acme"), "acme", "", "OK"),
         case("GetUsage", &usage("nobody"), "nobody", "", "NotFound"),
         case("Top", &api::TopRequest::default(), "", "", "OK"),
@@ -329,6 +342,7 @@ fn answered(method: &str, answer: &[u8]) -> String {
             format!("created=true id={}", answer.tenant.unwrap().id)
         }
         "WriteKeys" => "done=1".to_string(),
+        "ChangeTenantState" => "changed=false".to_string(),
         "DeleteTenant" => "deleted=true".to_string(),
         "BeginRestore" => format!("began=true id={}", api::BeginRestoreResponse::decode(answer).unwrap().id),
         "CancelRestore" => "cancelled=true".to_string(),

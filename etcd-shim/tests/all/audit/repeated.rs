@@ -26,7 +26,9 @@ enum Again {
 }
 
 /// Methods that return a stream, or need clients, a backup or a bug. tests/ has them.
-const ELSEWHERE: [&str; 25] = [
+const ELSEWHERE: [&str; 27] = [
+    "ChangeTenantState",
+    "GetTenantFacts",
     "GetBackup",
     "GetMember",
     "GetMemberProblems",

@@ -295,7 +295,7 @@ async fn a_lowered_cluster_version_leads_back_to_a_whole_catalog_of_format_2() {
     assert!(rig.stored_catalog().await.wrapped.is_some());
 
     rig.store.0.lock().mood = Mood::Away;
-    rig.bytes_after(|rig| rig.cell.state.lock().set_rules(Rules::OF_RELEASE_BEFORE)).await;
+    rig.bytes_after(|rig| rig.cell.state.lock().set_rules(Rules::CONTAINED)).await;
     assert!(!rig.cell.keeper().ask_for_format_2());
 
     rig.bytes_after(|rig| rig.store.0.lock().mood = Mood::Well).await;
@@ -318,7 +318,7 @@ async fn a_downgrade_gives_former_folders_a_catalog_of_format_2() {
     rig.bytes_after(|rig| rig.propose(TenantId(0), fork.into())).await;
     let before = FolderHead::read(&former, &["changes"]).await.unwrap().unwrap();
 
-    rig.cell.state.lock().set_rules(Rules::OF_RELEASE_BEFORE);
+    rig.cell.state.lock().set_rules(Rules::CONTAINED);
     assert!(!rig.cell.keeper().ask_for_format_2());
     rig.live(4).await;
     assert!(rig.cell.keeper().ask_for_format_2());

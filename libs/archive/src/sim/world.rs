@@ -206,10 +206,10 @@ impl World {
     fn choose_format(&mut self) {
         let present = self.state().rules();
         let wanted = match self.formats {
-            Formats::Second => Rules::OF_RELEASE_BEFORE,
+            Formats::Second => Rules::CONTAINED,
             Formats::Third => Rules::NEWEST,
             Formats::Changing if self.random.random_range(0..20) != 0 => present,
-            Formats::Changing if present == Rules::NEWEST => Rules::OF_RELEASE_BEFORE,
+            Formats::Changing if present == Rules::NEWEST => Rules::CONTAINED,
             Formats::Changing => Rules::NEWEST,
         };
         if wanted != present {

@@ -16,7 +16,7 @@ use crate::upgrade::unpack;
 const HOLD: &str = "--hold-cluster-version=true";
 
 /// Returns what the command prints, and its messages.
-fn tenurectl(member: &Member, command: &str) -> (Value, String) {
+pub(super) fn tenurectl(member: &Member, command: &str) -> (Value, String) {
     let output = Command::new(program("tenurectl"))
         .env("HOME", &member.data_dir)
         .arg(format!("--endpoint=unix:{}", member.data_dir.join("admin.sock").display()))

@@ -52,7 +52,7 @@ async fn a_downgrade_ends_only_when_no_member_has_blob_files() {
     assert!(blob_files(&cluster.members[0].data_dir) > 0);
     cluster.members[0].start();
 
-    change(&cluster.members[0], "cell downgrade", Rules::OF_RELEASE_BEFORE);
+    change(&cluster.members[0], "cell downgrade --to 9", Rules::CONTAINED);
     for member in &cluster.members {
         until("the files are removed", async || (blob_files(&member.data_dir) == 0).then_some(())).await;
 

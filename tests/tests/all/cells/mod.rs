@@ -14,4 +14,5 @@ mod recovery;
 mod refusals;
 mod removal;
 pub(crate) mod requests;
+mod states;
 mod undecodable;

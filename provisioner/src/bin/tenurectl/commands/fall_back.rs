@@ -119,7 +119,7 @@ async fn close(target: &Target, mut cell: Reached, tenant: api::Tenant) -> anyho
     }
 
     match write_suspension(target, name.clone()).await {
-        Ok((cell, suspended)) => Ok((cell, suspended.unwrap_or(tenant))),
+        Ok(suspended) => Ok(suspended),
         Err(_) if tenant.state() == api::State::Suspended => Ok((cell, tenant)),
         Err(error) => Err(error.context(format!("{name:?} may not be suspended yet: repeat the command"))),
     }

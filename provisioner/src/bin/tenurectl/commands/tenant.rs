@@ -9,14 +9,12 @@ use serde_json::{Value, json};
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1::{self as api, State};
 use tenure_provisioner::cells::{Cell, CellsError, Reached, find, place};
-use tenure_provisioner::fleet::hosted::{
-    OBJECT_NAME_LABEL, OPERATOR_SUSPENSION_LABEL, RESTRICTED_LABEL, has_fallen_back, is_suspended_by_hand,
-    stopped_because,
-};
-use tenure_provisioner::fleet::labels::warning_of;
+use tenure_provisioner::fleet::hosted::{OBJECT_NAME_LABEL, has_fallen_back, is_suspended_by_hand, stopped_because};
+use tenure_provisioner::fleet::labels::{warning_of, warning_of_record};
 use tenure_provisioner::fleet::member_problems::DiskRoom;
 use tenure_provisioner::fleet::occupant::{check_unprotected, only_a_record};
 use tenure_provisioner::fleet::placement::{Order, PlaceError, choose, disk_room, has_left, why_without_room};
+use tenure_provisioner::fleet::state_change::{StateChange, StateOutcome, change_state};
 use tenure_provisioner::fleet::{AdminRefusal, PROTECTED_LABEL, Residence, plain_label};
 use tenure_provisioner::output::{self, Format, TENANT_HEAD, limit_text, tenant_row};
 use tenure_provisioner::transfer::TransferError;
@@ -24,7 +22,7 @@ use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
 use tenure_provisioner::transfer::warn_of_sharing;
 
 use crate::args::LimitArgs;
-use crate::commands::print::{explain_limits, print_as, print_tenant};
+use crate::commands::print::{explain_limits, print, print_as, print_tenant};
 use crate::commands::terminal::Terminal;
 use crate::commands::undo;
 use crate::target::{Answering, Mistake, Target, complete};
@@ -114,9 +112,16 @@ async fn home_in(target: &Target, wanted: &str, name: &str) -> anyhow::Result<Re
 }
 
 pub(crate) async fn get(target: &Target, format: Format, name: &str) -> anyhow::Result<()> {
-    let (cell, tenant) = target.tenant(name).await?;
+    let (mut cell, tenant) = target.tenant(name).await?;
     explain_suspension(&tenant);
-    print_tenant(format, &cell.cell, Some(tenant))
+    if matches!(format, Format::Table) {
+        return print_tenant(format, &cell.cell, Some(tenant));
+    }
+
+    let facts = cell.tenant_facts(name).await?;
+    let mut data = output::tenant(&cell.cell.name, &tenant);
+    data["has_had_clients"] = json!(facts.map(|facts| facts.has_had_clients));
+    print(&output::data(format, &data))
 }
 
 /// Says why a tenant is suspended, unless a person has simply suspended it. Scripts read the
@@ -197,8 +202,10 @@ pub(crate) async fn labels(target: &Target, format: Format, name: String, labels
     let labels = read_labels(&kept)?;
 
     let (mut cell, tenant) = target.tenant(&name).await?;
-    let absent = remove_labels.iter().filter(|label| !tenant.labels.contains_key(*label));
-    for warning in absent.filter_map(|label| warning_of(label, "")) {
+    let warning_of_removal = |label: &String| {
+        if tenant.labels.contains_key(label) { warning_of_record(label) } else { warning_of(label, "") }
+    };
+    for warning in remove_labels.iter().filter_map(warning_of_removal) {
         eprintln!("tenurectl: warning: {}", output::printable(&warning));
     }
 
@@ -245,48 +252,36 @@ pub(super) async fn write_state(
     Ok(changed.into_inner().tenant)
 }
 
-/// The operator reads a tenant just before it changes the state. This is the time for which such a
-/// change is expected to be under way.
+pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
+    let (cell, suspended) = write_suspension(target, name).await?;
+    print_tenant(format, &cell.cell, Some(suspended))
+}
+
+/// The time for which a change by the operator is expected to be under way, in a cell that has no
+/// conditional command.
 const OPERATOR_CHANGE: Duration = Duration::from_secs(1);
 
 const SUSPEND_ATTEMPTS: usize = 10;
 
-pub(crate) async fn suspend(target: &Target, format: Format, name: String) -> anyhow::Result<()> {
-    let (cell, suspended) = write_suspension(target, name).await?;
-    print_tenant(format, &cell.cell, suspended)
-}
-
-/// Suspends a tenant, and does so again if a change by the operator has crossed that.
-pub(super) async fn write_suspension(target: &Target, name: String) -> anyhow::Result<(Reached, Option<api::Tenant>)> {
+/// Suspends a tenant, and does so again if another change has crossed that.
+pub(super) async fn write_suspension(target: &Target, name: String) -> anyhow::Result<(Reached, api::Tenant)> {
     let (mut cell, mut tenant) = target.tenant(&name).await?;
-    // `resume --stopped` must not lift this suspension.
-    if stopped_because(&tenant).is_some() && !tenant.labels.contains_key(RESTRICTED_LABEL) {
-        let labels = HashMap::from([(RESTRICTED_LABEL.to_string(), "true".to_string())]);
-        let request = api::UpdateTenantRequest { name: name.clone(), labels, ..Default::default() };
-        cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
-    }
-
     for _ in 0..SUSPEND_ATTEMPTS {
-        // The operator would end its own suspension when the Tenant's spec says so.
-        if tenant.labels.contains_key(OPERATOR_SUSPENSION_LABEL) {
-            let remove_labels = vec![OPERATOR_SUSPENSION_LABEL.to_string()];
-            let request = api::UpdateTenantRequest { name: name.clone(), remove_labels, ..Default::default() };
-            cell.client.update_tenant(request).await.map_err(|status| cell.cell.call_error(status))?;
-        }
-
-        let changed = write_state(&mut cell, name.clone(), State::Suspended).await?;
-        if !tenant.labels.contains_key(OBJECT_NAME_LABEL) {
-            return Ok((cell, changed));
-        }
-
-        tokio::time::sleep(OPERATOR_CHANGE).await;
-        (cell, tenant) = target.tenant(&name).await?;
-        if is_suspended_by_hand(&tenant) {
-            return Ok((cell, Some(tenant)));
+        let outcome = change_state(&mut cell, &tenant, &StateChange::suspension_by_hand(&tenant)).await;
+        match outcome.map_err(|status| cell.cell.call_error(status))? {
+            StateOutcome::Outdated(present) => tenant = present,
+            StateOutcome::InSteps(suspended) if suspended.labels.contains_key(OBJECT_NAME_LABEL) => {
+                tokio::time::sleep(OPERATOR_CHANGE).await;
+                (cell, tenant) = target.tenant(&name).await?;
+                if is_suspended_by_hand(&tenant) {
+                    return Ok((cell, tenant));
+                }
+            }
+            StateOutcome::AtOnce(suspended) | StateOutcome::InSteps(suspended) => return Ok((cell, suspended)),
         }
     }
     bail!(
-        "{name:?} is not suspended, because the operator keeps resuming it: upgrade the operator if it is older than \
+        "{name:?} is not suspended, because the operator keeps changing it: upgrade the operator if it is older than \
          0.3.0, and give the Tenant's Namespace the label tenure.dev/suspended=true"
     )
 }
