@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
@@ -164,8 +162,6 @@ type usage struct {
 	keptLogFiles int
 }
 
-var peakMemory = regexp.MustCompile(`VmHWM:\s+(\d+) kB`)
-
 // usage asks the system, and not the member, for all that the system knows.
 func (m *member) usage() (usage, error) {
 	metrics, err := m.metrics()
@@ -174,15 +170,14 @@ func (m *member) usage() (usage, error) {
 	}
 	m.process.Lock()
 	process := fmt.Sprint("/proc/", m.Pid())
+	m.notePeakMemory()
+	peakKiB := m.peakMemoryKiB
 	m.process.Unlock()
-	status, _ := os.ReadFile(process + "/status")
-	peak := peakMemory.FindSubmatch(status)
 	files, err := os.ReadDir(process + "/fd")
-	if peak == nil || err != nil {
+	if err != nil {
 		return usage{}, fmt.Errorf("%s is gone", process)
 	}
 
-	peakKiB, _ := strconv.ParseInt(string(peak[1]), 10, 64)
 	logBytes := usedBytes(filepath.Join(m.DataDir, "log"))
 	kept, _ := filepath.Glob(filepath.Join(m.DataDir, "snapshot", "log-*"))
 	return usage{

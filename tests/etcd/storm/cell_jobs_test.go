@@ -128,22 +128,23 @@ func (c *cell) listed(ctx context.Context, m *member) (*etcdserverpb.Member, err
 }
 
 func (s *storm) changeVersion(c *cell) *job {
-	command := "downgrade"
+	// Version 9 has no blob files and another format of the backup, so it takes the most work.
+	command := []string{"cell", "downgrade", c.name, "--to", "9"}
 	if c.isLowered {
-		command = "finalize"
+		command = []string{"cell", "finalize", c.name}
 	}
 	c.isLowered = !c.isLowered
 
 	// A downgrade rewrites all large values, and says to repeat it while that goes on.
 	change := func(ctx context.Context) (err error) {
 		for range harness.Attempts(s.patience()) {
-			if _, err = s.ctl.run(ctx, "cell", command, c.name); !says(err, "is still rewriting") {
+			if _, err = s.ctl.run(ctx, command...); !says(err, "is still rewriting") {
 				break
 			}
 		}
 		return err
 	}
-	return &job{kind: command, target: c.name, steps: []step{change}}
+	return &job{kind: command[1], target: c.name, steps: []step{change}}
 }
 
 func (s *storm) defragment(c *cell, number int) *job {

@@ -148,7 +148,8 @@ func (s *storm) roomBytes() int64 {
 // another program takes such room until the disks are full.
 type roomLimit struct{ bytes atomic.Int64 }
 
-func (l *roomLimit) lower(bytes int64) { l.bytes.Store(max(0, l.bytes.Load()-bytes)) }
+// lower may take the limit below zero, because the reserve shrinks with the freed values.
+func (l *roomLimit) lower(bytes int64) { l.bytes.Add(-bytes) }
 
 func (l *roomLimit) lift() { l.bytes.Store(math.MaxInt64 / 2) }
 

@@ -37,7 +37,9 @@ type jobKind func(*rand.Rand) *job
 type lane struct {
 	s      *storm
 	random *rand.Rand
-	kinds  []jobKind
+	// shuffler serves only the deck, so that the order of the jobs does not depend on their fate.
+	shuffler *rand.Rand
+	kinds    []jobKind
 	// deck has the kinds that come before any kind comes again.
 	deck []jobKind
 	// cell is set for the lane that changes this cell itself. That lane repeats most jobs until
@@ -49,16 +51,21 @@ type lane struct {
 // newLanes puts the lanes of the cells first, because the others' jobs need whole cells.
 func (s *storm) newLanes() (lanes []*lane) {
 	for _, c := range s.cells {
-		l := &lane{s: s, random: s.random("jobs of " + c.name), kinds: s.cellJobs(c), cell: c}
+		l := s.newLane("jobs of "+c.name, s.cellJobs(c))
+		l.cell = c
 		if c.runsRelease {
 			l.deck = []jobKind{func(*rand.Rand) *job { return s.roll(c) }}
 		}
 		lanes = append(lanes, l)
 	}
 	for i := range 2 {
-		lanes = append(lanes, &lane{s: s, random: s.random(fmt.Sprint("jobs of tenants ", i)), kinds: s.tenantJobs()})
+		lanes = append(lanes, s.newLane(fmt.Sprint("jobs of tenants ", i), s.tenantJobs()))
 	}
 	return lanes
+}
+
+func (s *storm) newLane(name string, kinds []jobKind) *lane {
+	return &lane{s: s, random: s.random(name), shuffler: s.random("order of the " + name), kinds: kinds}
 }
 
 // work begins jobs until the spell ends.
@@ -93,7 +100,7 @@ func (l *lane) next() *job {
 	}
 
 	if len(l.deck) == 0 {
-		for _, i := range l.random.Perm(len(l.kinds)) {
+		for _, i := range l.shuffler.Perm(len(l.kinds)) {
 			l.deck = append(l.deck, l.kinds[i])
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,6 +34,8 @@ type member struct {
 	process, disk, space, clock sync.Mutex
 	// roomlessPid is the last process whose writes have failed for lack of room.
 	roomlessPid atomic.Int64
+	// peakMemoryKiB is the most that any of the member's processes has had. The process guards it.
+	peakMemoryKiB int64
 }
 
 func (s *storm) newMember(of *harness.Member) *member {
@@ -130,6 +134,7 @@ func (m *member) kill() {
 // member that is not gone yet. The caller holds the process until then.
 func (m *member) terminate() (finish func()) {
 	m.reviveIfEnded()
+	m.notePeakMemory()
 	m.Signal(syscall.SIGTERM)
 	return func() {
 		hasEnded := m.HasEnded()
@@ -144,11 +149,28 @@ func (m *member) terminate() (finish func()) {
 
 // reap also reads the engine's logs, because the engine keeps only those of its last starts.
 func (m *member) reap() {
+	m.notePeakMemory()
 	m.Kill()
 	m.s.reach.readEngineLogs(m)
 }
 
-// judgeEnd lets a member end without room, or if it cannot join. Its last line must then say so.
+var peakMemory = regexp.MustCompile(`VmHWM:\s+(\d+) kB`)
+
+// notePeakMemory asks the system, which forgets the peak with the process. The caller holds the
+// process.
+func (m *member) notePeakMemory() {
+	if m.HasEnded() {
+		return
+	}
+	status, _ := os.ReadFile(fmt.Sprint("/proc/", m.Pid(), "/status"))
+	if peak := peakMemory.FindSubmatch(status); peak != nil {
+		peakKiB, _ := strconv.ParseInt(string(peak[1]), 10, 64)
+		m.peakMemoryKiB = max(m.peakMemoryKiB, peakKiB)
+	}
+}
+
+// judgeEnd lets a member end without room, or if it cannot join. The oracle of the logs judges the
+// cause that the member names.
 func (m *member) judgeEnd(what string) {
 	if m.Ending().ExitCode() == 1 && (m.hadNoRoom(m.Pid()) || !m.hasJoined()) {
 		m.s.diary.note("explained", "%s has ended", m.Name)

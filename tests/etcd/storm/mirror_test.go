@@ -31,7 +31,7 @@ func startMirror(s *storm, n *tenant) *mirror {
 		"tenant", "mirror", n.name, "--to", url, "--from", strings.Join(n.home.urls(), ","),
 		"--from-cacert", n.files() + "/ca.crt", "--from-cert", n.files() + "/client.crt", "--from-key", n.files() + "/client.key",
 	}
-	seed := filepath.Join(s.t.TempDir(), "seed.db")
+	seed := filepath.Join(s.diary.dir, "mirror-seed.db")
 	var printed string
 	s.mustDo(func(ctx context.Context) (err error) {
 		printed, err = s.ctl.run(ctx, append(command, "--seed", seed)...)

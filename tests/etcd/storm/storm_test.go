@@ -104,12 +104,13 @@ func (s *storm) run() {
 		s.t.Logf("round %d has passed after %v", round, time.Since(began).Round(time.Second))
 	}
 
-	s.must("reach", s.reach.judge(s))
+	unreached := s.reach.judge(s)
 	s.endClients()
 	s.killAll()
 	if s.site.HasBackup {
 		s.must("restore from the bucket", s.restoreFromBucket())
 	}
+	s.must("reach", unreached)
 	s.saveSite()
 }
 
