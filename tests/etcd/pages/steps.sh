@@ -53,8 +53,9 @@ old_etcd() {
   cp old/ca.crt etcd-ca.crt && cp old/e/peer.crt etcd.crt && cp old/e/peer.key etcd.key
   etcd --data-dir "$MACHINE/var/lib/etcd" --{listen,advertise}-client-urls="https://$NET.5.1:2379" \
     --listen-peer-urls "http://$NET.5.1:2380" --cert-file etcd.crt --key-file etcd.key --trusted-ca-file etcd-ca.crt 2> old.log &
-  await env -i PATH="$PATH" etcdctl --endpoints "https://$NET.5.1:2379" --cacert etcd-ca.crt --cert etcd.crt --key etcd.key put k kept
+  await at_old_etcd put k kept
 }
+at_old_etcd() { env -i PATH="$PATH" etcdctl --endpoints "https://$NET.5.1:2379" --cacert etcd-ca.crt --cert etcd.crt --key etcd.key "$@"; }
 BACKUP=("ETCD_BACKUP=file://$HOME/cells" "ETCD_BACKUP_KEY_FILE=$HOME/backup.key")
 # Sets MOMENT to one at which the backup has acme.
 backed_up() {
@@ -193,6 +194,10 @@ stop_acme() { tenurectl tenant suspend acme; tenurectl tenant labels acme tenure
 page_stopped-tenant() {
   openssl rand -hex 32 > backup.key
   cell "${BACKUP[@]}"; acme; backed_up
+  stop_acme
+  if next > found; then false; fi
+  grep '^problem.*"acme" is stopped' found
+  next; await acme_is_whole
   stop_acme; next; await acme_is_whole
   stop_acme; next; await acme_is_whole
 }
@@ -296,25 +301,37 @@ page_report() {
   next; grep -q acme fleet.html; grep -q 'Tenant acme' acme.html
 }
 
-page_move-in() {
-  local etcd
-  cell; old_etcd; etcd=$!; next
-  beside import.log; await grep -qs 'has caught up' import.log; kill $!
-  BLOCKS[NEXT]="${BLOCKS[NEXT]%$'\n'} --silence 1"; next; acme_is_whole
-  tenurectl tenant delete acme --yes; rm -r acme
+# Runs the next two blocks: an import until it has caught up, and its cut-over.
+import_and_cut_over() {
+  beside "$1"; await grep -qs 'the copy has caught up: stop what writes' "$1"; kill $!
+  BLOCKS[NEXT]="${BLOCKS[NEXT]%$'\n'} --silence 1"; next 2> said
+  grep -q '"acme" is open, and nothing may write' said
+}
 
-  # The same etcd, with a snapshot.
-  next 4; acme_is_whole
+page_move-in() {
+  cell; old_etcd; next
+  import_and_cut_over import.log; acme_is_whole; next 2
+
+  # An etcd that control planes share.
+  tenurectl tenant delete acme --yes; rm -r acme; eval "${BLOCKS[0]}"
+  at_old_etcd put /acme/k own
+  import_and_cut_over prefix.log
+  [ "$(as_acme get '' --from-key --keys-only)" = /acme/k ]
+}
+
+page_move-in-snapshot() {
+  local etcd
+  cell; old_etcd; etcd=$!; next 2
+  next > hashes; [ "$(grep ^https hashes | cut -d , -f 2- | uniq -c | awk '{ print $1 }')" = 2 ]
+  next; acme_is_whole
+
   kill "$etcd"; wait "$etcd" || true
+  tenurectl tenant delete acme --yes; rm -r acme acme.db
   # The etcd of this block gets addresses of this test in place of its default ones.
   BLOCKS[NEXT]=${BLOCKS[NEXT]//etcdctl/etcdctl --endpoints=$NET.5.1:2379}
   ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
   wait $! || true
-  next
-
-  # An etcd that control planes share.
-  tenurectl tenant delete acme --yes; rm -r old; old_etcd
-  beside prefix.log; await grep -qs 'has caught up' prefix.log
+  next; acme_is_whole; is_raised
 }
 
 page_move-tenants() {
