@@ -108,6 +108,19 @@ fn compare(name: &str, page: &str) {
     assert!(written == page, "docs/reference/{name} is stale, so run `{UPDATE}`: {difference:#?}");
 }
 
+/// Puts each example's comment above a block of its commands, because an interactive zsh would run
+/// the comment.
+fn example_blocks(examples: &str) -> String {
+    let lines: Vec<&str> = examples.lines().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
+    let mut blocks = String::new();
+    for example in lines.join("\n").trim().split("\n\n") {
+        let comment: Vec<&str> = example.lines().filter_map(|line| line.strip_prefix("# ")).collect();
+        let commands: Vec<&str> = example.lines().filter(|line| !line.starts_with("# ")).collect();
+        blocks += &format!("\n{}\n\n```sh\n{}\n```\n", escaped(&comment.join(" ")), commands.join("\n"));
+    }
+    blocks
+}
+
 /// Appends the help of a command and of all its subcommands, without the entries that it inherits.
 /// `homes` has, for each entry so far, the link to the command that explains the entry.
 fn describe(page: &mut String, command: &[&str], inherited: &[Entry], homes: &mut BTreeMap<Entry, String>) {
@@ -133,8 +146,7 @@ fn describe(page: &mut String, command: &[&str], inherited: &[Entry], homes: &mu
         } else if text == "Usage:" {
             *page += &format!("\n```text\n{}\n```\n", usage.lines().map(str::trim).collect::<Vec<_>>().join("\n"));
         } else if text == "Examples:" {
-            let lines: Vec<_> = examples.lines().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
-            *page += &format!("\n```sh\n{}\n```\n", lines.join("\n").trim());
+            *page += &example_blocks(&examples);
         } else if entries.is_empty() {
             // A note on shared options stands once, where those options are explained.
             let paragraph = format!("\n{}\n", escaped(&text));
