@@ -71,7 +71,7 @@ func TestDeployIsOperated(t *testing.T) {
 	for _, block := range strings.Split(string(text), "```sh kubernetes\n")[1:] {
 		commands, _, _ := strings.Cut(block, "```\n")
 		for _, line := range strings.Split(commands, "\n") {
-			if strings.HasPrefix(line, "kubectl ") {
+			if line = strings.TrimSpace(line); strings.HasPrefix(line, "kubectl ") {
 				given = append(given, line)
 			}
 		}

@@ -67,21 +67,23 @@ backed_up() {
 page_operations() { members; next; }
 page_audit-log() { cell; next; }
 page_sick-machines() { cell; next; }
-page_disk-full() { cell; acme; next; }
+page_slow-tenant() { cell; acme; next; }
+page_disk-full() { cell; acme; next 2; }
 page_limits() {
-  cell; acme; next 2
-  for name in a b c; do etcdctl put "/registry/events/shop/$name" event; done
-  next; [ -z "$(etcdctl get --prefix /registry/events/)" ]
+  cell; acme; next 4
+  for name in a b c; do as_acme put "/registry/events/shop/$name" event; done
+  next; [ -z "$(as_acme get --prefix /registry/events/)" ]
   next; acme_is_whole
 }
-page_tenants() { cell; next 4; as_acme put k kept; }
+page_tenants() { cell; tenurectl tenant create globex; next 5; as_acme put k kept; }
 page_upgrade() { cell; acme; ln -s "$(command -v tenured)" "$(command -v tenurectl)" .; next 5; acme_is_whole; }
 
 page_status() {
   members
   # The first block needs the access that the third one gives.
-  NEXT=1; next 5
-  NEXT=0; next; NEXT=6
+  NEXT=1; next 4; acme
+  await eval "${BLOCKS[NEXT++]}"; next 3
+  NEXT=0; next; NEXT=9
 }
 
 page_start() {
@@ -158,7 +160,7 @@ page_certificates() {
 page_backup() {
   cell; acme; next 2
   # The rollback comes first, because `--replace` compacts its revision.
-  NEXT=3; next; NEXT=2; next; NEXT=4
+  NEXT=3; next 2; NEXT=2; next; NEXT=5
   ETCD_LISTEN_PEER_URLS=http://$NET.5.1:2380 ETCD_LISTEN_CLIENT_URLS=http://$NET.5.1:2379 ETCD_ADVERTISE_CLIENT_URLS=http://$NET.5.1:2379 next
   await grep -qs 'ready to serve' etcd.log
   tenurectl tenant delete acme --yes; next
@@ -351,12 +353,12 @@ page_kubernetes() {
   mkdir -p machines/tenure-0
   REPLICAS=3 VARIABLES=("ETCD_INITIAL_CLUSTER=${cluster:1}")
   for i in 0 1 2; do await pod_is_ready "tenure-$i"; done
-  access west "$NET".2.1{0,1,2}; acme; next 2
-  MEMBER=tenure-1; next
+  access west "$NET".2.1{0,1,2}; acme; next 3
+  MEMBER=tenure-1; next 2
   next; voters_are 4
   MEMBER=tenure-3; next
-  next
-  MEMBER=tenure-3; next; voters_are 3; acme_is_whole
+  next 6
+  MEMBER=tenure-3; next 3; voters_are 3; acme_is_whole
 }
 
 "page_$PAGE"

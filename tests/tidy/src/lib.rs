@@ -6,6 +6,7 @@
 
 mod budgets;
 mod code;
+mod commands;
 mod facts;
 mod imports;
 mod modules;
@@ -363,6 +364,11 @@ fn references_lead_somewhere() {
 #[test]
 fn manual_keeps_its_budgets() {
     none("the manual keeps its budgets of words", &budgets::exceeded(&tree::read(&root())));
+}
+
+#[test]
+fn commands_can_be_pasted() {
+    none("each command works in a new bash or zsh", &commands::unfit_for_pasting(&tree::read(&root())));
 }
 
 #[test]
