@@ -1,5 +1,5 @@
 //! Replication: one member of a raft group. This crate knows bytes and indexes, not keys and
-//! values.
+//! values. Only its handling of fatal commands looks into commands and at tenants (`fatal`).
 //!
 //! A member accepts commands, has a quorum write them, and gives them to the same [`StateMachine`]
 //! on every member, in the same order. The state machine defines what a command means. The layers

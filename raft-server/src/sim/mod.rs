@@ -1,5 +1,5 @@
-//! A deterministic simulation: whole members, with storage on its in-memory engine, driven by one
-//! seeded scheduler.
+//! A deterministic simulation: this crate's part of each member, with storage on its in-memory
+//! engine, driven by one seeded scheduler. Nothing of `cell` runs here.
 //!
 //! Nothing here has a thread or a clock. In each step the scheduler draws one thing that could
 //! happen next:
