@@ -82,7 +82,8 @@ page_status() {
   members
   # The first block needs the access that the third one gives.
   NEXT=1; next 4; acme
-  await eval "${BLOCKS[NEXT++]}"; next 3
+  if next > found; then false; fi
+  grep '^problem.*it keeps no backup' found; next 3
   NEXT=0; next; NEXT=9
 }
 
