@@ -151,7 +151,7 @@ pub fn owner_of(name: &str) -> Option<LabelOwner> {
     row_of(name).map(|label| label.owner)
 }
 
-/// Returns the warning for a person who sets or removes a label, if the label is a program's record.
+/// Returns the warning for a person who sets or removes a program's record.
 pub fn warning_of_record(name: &str) -> Option<String> {
     let owner = owner_of(name).filter(|owner| owner.is_program())?.name();
     Some(format!("the label {name} is a record that {owner} keeps: change it only where a page or a message says so"))

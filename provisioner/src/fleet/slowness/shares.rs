@@ -34,8 +34,8 @@ const EXPLAINS_MAX: f64 = 3.0;
 const FLOOD_PROCESSORS: f64 = 0.25;
 const FLOOD_BYTES_PER_SECOND: f64 = (4 << 20) as f64;
 
-/// A tenant's work in threads and in `apply` causes further work in raft, the engine and the kernel,
-/// up to so many times as much in all.
+/// A tenant's work in threads and in `apply` causes further work in raft, the engine and the
+/// kernel, up to so many times as much in all.
 const CPU_PER_WORK_MAX: f64 = 4.0;
 
 /// What makes a tenant slow.
