@@ -110,12 +110,13 @@ impl Timing {
     pub(crate) fn end(&mut self, identity: &ConnectionIdentity, metadata: &MetadataMap, arrived: Instant) {
         let Some(client) = &identity.client else { return };
         let took = arrived.elapsed();
-        if took < SLOW_CALL.min(client.slow_log.threshold) || WAITING.contains(&self.method) {
+        let is_counted = self.may_be_slow(took);
+        if (!is_counted && took < client.slow_log.threshold) || WAITING.contains(&self.method) {
             return;
         }
 
         self.enter(Stage::Other);
-        if took >= SLOW_CALL
+        if is_counted
             && STAGED.contains(&self.method)
             && let Some(waits) = identity.waits()
         {
@@ -124,6 +125,11 @@ impl Timing {
         if took > client.slow_log.threshold {
             self.log(identity, client, metadata, took);
         }
+    }
+
+    /// A large response is sent after its method has ended, and that may take most of the time.
+    fn may_be_slow(&self, took: Duration) -> bool {
+        took >= SLOW_CALL || self.response_bytes.is_some_and(|bytes| bytes >= LIST_BYTES_MIN)
     }
 
     fn add_to(&self, waits: &Waits, took: Duration) {
@@ -183,6 +189,15 @@ pub(crate) fn printed(key: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_list_counts_although_it_was_read_quickly() {
+        let mut timing = Timing::begin("range");
+        for (bytes, is_counted) in [(LIST_BYTES_MIN - 1, false), (LIST_BYTES_MIN, true)] {
+            timing.response_bytes = Some(bytes);
+            assert_eq!(timing.may_be_slow(SLOW_CALL / 10), is_counted);
+        }
+    }
 
     #[test]
     fn only_a_well_formed_trace_id_reaches_the_log() {
