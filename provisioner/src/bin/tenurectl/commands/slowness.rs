@@ -60,16 +60,19 @@ fn names(cause: Cause) -> (&'static str, &'static str) {
 fn next_step(subject: &Subject<'_>, cause: Option<Cause>) -> (&'static str, String) {
     let tenant = subject.tenant;
     let (advice, command) = match cause {
-        Some(Cause::OwnLimit) => {
-            ("Raise the rate, or have the tenant's owner reduce the load.", format!("tenant limits {tenant}"))
-        }
+        Some(Cause::OwnLimit) => (
+            "Raise the rate to a higher number, or have the tenant's owner reduce the load.",
+            format!("tenant limits {tenant}"),
+        ),
         Some(Cause::OwnPace) => (
             "The tenant floods the cell. Have its owner reduce the load, or move it to a cell of its own.",
-            "top --once --resources".to_string(),
+            "top --once --sort bytes".to_string(),
         ),
-        Some(Cause::Neighbour) => {
-            ("Limit that tenant, or move it to another cell.", "top --once --sort cpu".to_string())
-        }
+        Some(Cause::Neighbour) => (
+            "Limit that tenant, or move it to another cell. If somebody has set one of its rates to none, set that rate \
+             to default, because none keeps the members from slowing the tenant.",
+            "top --once --sort cpu".to_string(),
+        ),
         Some(Cause::Disk) => {
             ("Take other load off that disk, or give the member a faster one.", "cell status".to_string())
         }
@@ -86,7 +89,7 @@ fn next_step(subject: &Subject<'_>, cause: Option<Cause>) -> (&'static str, Stri
         }
         None if subject.disk_room == DiskRoom::None => ("Make room on the disks.", "check".to_string()),
         None => (
-            "Look at the clients, and at their network. Calls that fail at once are not counted here.",
+            "Look at the clients, their network, and a kube-apiserver's webhooks. Calls that fail at once are not counted here.",
             "check".to_string(),
         ),
     };
