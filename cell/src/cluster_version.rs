@@ -337,10 +337,11 @@ impl Inner {
         })
     }
 
-    /// Returns whether this member leads, and the release before may be unable to read its backup.
-    /// The member then works on that.
+    /// Returns whether this member leads, and the release of the cluster version may be unable to
+    /// read its backup. The member then works on that.
     fn has_newer_backup(&self) -> bool {
-        self.lessor.led_term().is_some() && !self.retention.ask_for_format_2()
+        let needs_format_2 = !self.store.rules().amend_backup_catalog();
+        needs_format_2 && self.lessor.led_term().is_some() && !self.retention.ask_for_format_2()
     }
 
     async fn ask_peer(&self, id: u64, call: Call, within: Duration) -> Option<PeerAnswer> {

@@ -337,3 +337,16 @@ async fn a_store_that_still_runs_is_not_restored() {
     assert!(refused.to_string().contains("still writes"), "{refused}");
     assert_eq!(second.tenants().await.unwrap(), ["default"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_with_a_backup_is_lowered_to_each_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = with_backup(&dir).await;
+    store.client("default").await.unwrap().put("k", "").await.unwrap();
+    backed_up(&store).await;
+
+    for version in (8..store.cluster_version().await.unwrap().newest).rev() {
+        store.lower_cluster_version(version).await.unwrap();
+        assert_eq!(store.cluster_version().await.unwrap().current, version);
+    }
+}
