@@ -61,11 +61,11 @@ impl Tenure {
     /// the data of every member. No write is lost. The changelog has each release's version.
     ///
     /// All members must run. After [`ErrorKind::Indeterminate`], do what the text says and repeat
-    /// the call. **Roll back only after it has succeeded,** because large values must be rewritten.
+    /// the call. **Roll back only after it has succeeded,** because stored data may need a rewrite.
     ///
     /// ```
     /// # async fn run(store: tenure::Tenure) -> tenure::Result<()> {
-    /// store.lower_cluster_version(9).await?;
+    /// store.lower_cluster_version(10).await?;
     /// store.stop().await;
     /// # Ok(()) }
     /// ```

@@ -89,7 +89,7 @@ pub const FALLEN_BACK_LABEL: &str = "tenure.dev/fallen-back";
 #[doc(hidden)]
 pub fn fallen_back(tenant: &str) -> String {
     format!(
-        "tenant {tenant:?} is not resumed, because it has fallen back to an etcd, and both would take writes. To bring \
+        "tenant {tenant:?} stays suspended, because it has fallen back to an etcd, and both would take writes. To bring \
          the etcd's data in, see \"Come in again\" in way-back.md. If no client uses the etcd, and the tenant may lack \
          its writes, run tenurectl tenant resume {tenant} --end-fall-back"
     )

@@ -447,7 +447,12 @@ impl CellReport {
             self.diagnoses.push(Diagnosis::new("fall-back", is_open, what, remedy));
         }
         if let Some(cause) = stopped_because(tenant) {
-            let what = format!("{name:?} is stopped, because {cause}: bring it back as in stopped-tenant.md");
+            let next = if has_fallen_back(tenant) {
+                "an etcd has its clients, so remove that cause before you come in again as in way-back.md"
+            } else {
+                "bring it back as in stopped-tenant.md"
+            };
+            let what = format!("{name:?} is stopped, because {cause}: {next}");
             self.add("stopped", what, &format!("tenant get {name}"));
         }
         if let Some(loss) = Loss::of(&tenant.labels) {
