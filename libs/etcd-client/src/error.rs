@@ -161,6 +161,7 @@ fn next_of_call(status: &Status) -> &'static str {
              etcdctl alarm disarm",
         ),
         ("duplicate key", "no txn can repeat a revision that changes a key twice, so the mirror needs a new --seed"),
+        ("unknown method AuthStatus", "a mirror needs an etcd 3.5 or newer"),
         ("unknown service", "it must be an etcd 3.4 or newer"),
     ];
     if let Some((_, next)) = wanted.into_iter().find(|(part, _)| status.message().contains(part)) {
@@ -189,5 +190,11 @@ mod tests {
     #[test]
     fn a_learner_is_no_reason_to_give_up() {
         assert!(EtcdError::Learner { endpoint: "https://m3:2379".to_string() }.may_pass());
+    }
+
+    #[test]
+    fn an_etcd_without_the_mirrors_call_is_told_a_later_version() {
+        let status = Status::unimplemented("unknown method AuthStatus for service etcdserverpb.Auth");
+        assert_eq!(next_of_call(&status), "a mirror needs an etcd 3.5 or newer");
     }
 }
