@@ -20,6 +20,7 @@ mod cell;
 mod context;
 mod jobs;
 mod kept;
+mod keyring;
 mod link;
 mod listings;
 mod loads;

@@ -57,12 +57,14 @@ cell:
     # holdClusterVersion: true
 
 # Further Cells by their names. Each gets the values of `cell`, except name, cordoned, drain,
-# managed.bootstrap and managed.paused, and then its own. Helm never deletes them.
+# managed.bootstrap and managed.paused, and then its own. Helm never deletes them. They need
+# cell.enabled.
 moreCells: {}
 #   second: {}
 #   large: {managed: {storage: {size: 400Gi}}}
 
-# Secrets in the release's namespace, by their names: docs/start/kamaji.md. Helm never deletes them.
+# Secrets in the release's namespace, by their names. Helm never deletes them. Make those with keys
+# by kubectl instead, as in docs/start/platform.md, so that neither Helm's records nor Git have keys.
 secrets: {}
 #   backup-store: {AWS_REGION: eu-west-1}
 

@@ -113,17 +113,7 @@ impl OperatorKeys {
     /// # Errors
     /// [`KeyError`].
     pub fn parse(content: &[u8]) -> Result<Self, KeyError> {
-        let text = match (text_of(content), content.try_into()) {
-            (Some(text), _) => text,
-            (None, Ok(raw)) => return Ok(OperatorKeys::of(vec![Key::new(raw)])),
-            (None, Err(_)) => return Err(KeyError::NoText),
-        };
-
-        let lines = text.lines().map(str::trim).enumerate();
-        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let keys = lines.map(|(number, line)| key_of(line).ok_or(KeyError::Line(number + 1)));
-        let keys = keys.collect::<Result<Vec<Key>, KeyError>>()?;
-        if keys.is_empty() { Err(KeyError::Empty) } else { Ok(OperatorKeys::of(keys)) }
+        Ok(OperatorKeys::of(keys_in(content)?.iter().map(Key::new).collect()))
     }
 
     fn of(keys: Vec<Key>) -> Self {
@@ -164,13 +154,36 @@ impl OperatorKeys {
     }
 }
 
-fn key_of(line: &str) -> Option<Key> {
+/// Internal. Returns the keys of a file in hexadecimal digits, whichever form they have there.
+///
+/// # Errors
+/// [`KeyError`].
+#[doc(hidden)]
+pub fn key_lines(content: &[u8]) -> Result<Vec<String>, KeyError> {
+    let line_of = |key: &[u8; KEY_BYTES]| key.iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(keys_in(content)?.iter().map(line_of).collect())
+}
+
+fn keys_in(content: &[u8]) -> Result<Vec<[u8; KEY_BYTES]>, KeyError> {
+    let text = match (text_of(content), content.try_into()) {
+        (Some(text), _) => text,
+        (None, Ok(raw)) => return Ok(vec![raw]),
+        (None, Err(_)) => return Err(KeyError::NoText),
+    };
+
+    let lines = text.lines().map(str::trim).enumerate();
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let keys = lines.map(|(number, line)| key_of(line).ok_or(KeyError::Line(number + 1)));
+    let keys = keys.collect::<Result<Vec<_>, KeyError>>()?;
+    if keys.is_empty() { Err(KeyError::Empty) } else { Ok(keys) }
+}
+
+fn key_of(line: &str) -> Option<[u8; KEY_BYTES]> {
     let decoded = match line.len() {
         64 => (0..KEY_BYTES).map(|at| u8::from_str_radix(line.get(2 * at..2 * at + 2)?, 16).ok()).collect(),
         _ => STANDARD.decode(line).or_else(|_| STANDARD_NO_PAD.decode(line)).ok(),
     };
-    let decoded: [u8; KEY_BYTES] = decoded?.try_into().ok()?;
-    Some(Key::new(&decoded))
+    decoded?.try_into().ok()
 }
 
 /// Returns the content as text, in UTF-8 or as Windows saves it, or `None` if it is none.

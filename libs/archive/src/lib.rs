@@ -52,6 +52,8 @@ pub mod wrong_clock;
 
 pub use crate::backup::{FolderSpan, FoundTenant, PastFacts, StoredBackup};
 pub use crate::error::ArchiveError;
+#[doc(hidden)]
+pub use crate::keys::key_lines;
 pub use crate::keys::{KeyError, OperatorKeys};
 pub use crate::location::BackupPlace;
 pub use crate::moment::{ObjectMoment, show_time};

@@ -61,10 +61,12 @@ pub(crate) struct CellSpec {
     pub(crate) allow_moves: bool,
     /// The load from which on the cell gets no further Tenants. Default: status.defaultCapacity.
     /// With {} the cell has no capacity.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) capacity: Option<WantedCapacity>,
     /// The load from which on one namespace gets no further Tenants here. Its kept tenants count.
     pub(crate) max_per_namespace: Option<WantedCapacity>,
     /// The namespaces whose Tenants may come into the cell. Default: all.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) namespace_selector: Option<LabelSelector>,
     /// The highest limits that a Tenant of the cell may choose. With any of them, no Tenant may
     /// set a rate to none, unless this field does.
@@ -135,6 +137,8 @@ pub(crate) struct CellObjectStatus {
     pub(crate) clients: Option<ClientSettings>,
     /// The fields of the spec that the operator has set in the cell, and takes back with them.
     pub(crate) applied: Option<Vec<String>>,
+    /// A hash of a spec.managed.bootstrap beside which the cell has served. It does not act again.
+    pub(crate) used_bootstrap: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]

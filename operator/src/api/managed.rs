@@ -37,6 +37,7 @@ pub(crate) struct ManagedCell {
     /// Resources of each member. Make the request of memory equal to its limit, and set no CPU
     /// limit. Default: a request of 1 CPU, and 4Gi as request and limit. A cell keeps the default
     /// that it began with: a limit of 1 CPU from 0.4.0, or 2Gi and 8Gi from 0.3.0.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) resources: Option<ResourceRequirements>,
     /// Labels of the nodes that may run members.
     pub(crate) node_selector: Option<BTreeMap<String, String>>,
@@ -58,6 +59,7 @@ pub(crate) struct ManagedCell {
     pub(crate) priority_class_name: Option<String>,
     /// Replaces the pods' securityContext, which has the user and fsGroup 65532. Members need an
     /// fsGroup, from here or from the cluster, to read their Secrets.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) pod_security_context: Option<PodField>,
     /// An existing ServiceAccount for the pods, such as one that may use the backup's store.
     pub(crate) service_account_name: Option<String>,
@@ -72,7 +74,8 @@ pub(crate) struct ManagedCell {
     pub(crate) server_names: Option<Vec<String>>,
     /// Continuous backup of all tenants.
     pub(crate) backup: Option<CellBackup>,
-    /// How the cell is founded when no volume has its data. It has no effect otherwise.
+    /// How the cell is founded when no volume has its data. It has no effect otherwise. Only
+    /// {source: Backup} counts for more than one loss.
     pub(crate) bootstrap: Option<CellBootstrap>,
     /// Further flags of tenured.
     #[serde(default)]
@@ -110,7 +113,8 @@ pub(crate) struct CellBackup {
     /// s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
     #[schemars(regex(pattern = "^(s3|gs|az)://.+"))]
     pub(crate) url: String,
-    /// Secret in the operator's namespace whose entry "key" encrypts the backup.
+    /// Secret in the operator's namespace whose entry "key" encrypts the backup. The operator keeps
+    /// every key that it has seen there in the Secret tenure-NAME-kept-keys.
     pub(crate) key_secret_name: String,
     /// Secret in the operator's namespace with variables for the store, such as AWS_ACCESS_KEY_ID.
     pub(crate) credentials_secret_name: Option<String>,

@@ -10,7 +10,7 @@ use tenure_provisioner::fleet::placement::{CellPlacement, hosted};
 
 use super::workload::bytes_of;
 use crate::api::cell::{CellObject, CellObjectStatus};
-use crate::api::managed::{BootstrapSource, ManagedCell};
+use crate::api::managed::ManagedCell;
 use crate::context::{Operator, set_condition};
 use crate::loads::CellRoom;
 
@@ -24,10 +24,10 @@ const UNIT_BYTES: u64 = 4 << 30;
 /// A small request is mostly a trial on nodes with CPU to spare.
 const TENANTS_MIN: u64 = 10;
 
-/// Gives a new cell its default capacity, and has that follow the resources.
+/// Gives a new `Cell` its default capacity, also one that is rebuilt from a backup, and has that
+/// follow the resources.
 pub(super) fn set_default(spec: &ManagedCell, status: &mut CellObjectStatus, has_data: bool) {
-    let is_restored = spec.bootstrap.as_ref().is_some_and(|from| from.source == BootstrapSource::Backup);
-    let is_new = !has_data && !is_restored && status.cluster_id.is_none();
+    let is_new = !has_data && status.cluster_id.is_none();
     if is_new || status.default_capacity.is_some() {
         let tenants = spec.resources.as_ref().map_or(TENANTS_PER_UNIT, tenants_for);
         status.default_capacity = Some(tenants.cast_signed());
@@ -117,5 +117,17 @@ mod tests {
         assert_eq!(status.default_capacity, None);
         set_default(&spec, &mut status, false);
         assert_eq!(status.default_capacity, Some(30));
+    }
+
+    #[test]
+    fn a_rebuilt_cell_gets_a_default_unless_its_object_had_none() {
+        let bootstrap = json!({ "source": "Backup" });
+        let spec = json!({ "image": "a", "version": "1", "storage": { "size": "1Gi" }, "bootstrap": bootstrap });
+        let spec = from_value(spec).unwrap();
+        for (cluster_id, wanted) in [(None, Some(30)), (Some("1f".to_string()), None)] {
+            let mut status = CellObjectStatus { cluster_id, ..CellObjectStatus::default() };
+            set_default(&spec, &mut status, false);
+            assert_eq!(status.default_capacity, wanted);
+        }
     }
 }

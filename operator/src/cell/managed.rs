@@ -8,13 +8,14 @@ use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_x509::sign::Certified;
 
+use super::backup_secrets::BackupSecrets;
 use super::plan::{SeatMember, next_step};
 use super::scope::ManagedScope;
 use super::steps::SurveyedCell;
 use super::survey::{CLAIM_ANNOTATION, MEMBER_ANNOTATION, Survey, members_of, revision_of};
 use super::survivor::{self, SURVIVOR_ANNOTATION};
 use super::zones::{self, ZonePlan};
-use super::{addresses, capacity, certificates, clients, founding, hindrance, report, successor, workload};
+use super::{addresses, bootstrap, capacity, certificates, clients, founding, hindrance, report, successor, workload};
 use crate::api::amount;
 use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, ListedMember};
 use crate::context::{is_false, set_condition};
@@ -87,7 +88,9 @@ async fn advance_surveyed(
     let template = found.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
     let pod_zones = &zones::of_pods(cell, survey).await?;
     let spread = zones::plan(cell, survey, pod_zones, template).await?;
-    let set = workload::apply_set(cell, survey, ordinals, survivor, found, spread.members_max).await?;
+    let backup = BackupSecrets::keep(cell).await;
+    let of_backup = backup.as_ref().err().cloned();
+    let set = workload::apply_set(cell, survey, ordinals, survivor, found, spread.members_max, backup).await?;
 
     if let Some(at) = survivor {
         return Err(survivor::advance(cell, survey, set.as_ref(), (at, ordinals)).await?);
@@ -103,7 +106,7 @@ async fn advance_surveyed(
                 Err(with_hindrances(cell, survey, unreachable).await)
             }
             Err(_) => {
-                let message = "no volume has the cell's data: set spec.managed.bootstrap.source to Backup or Empty";
+                let message = format!("no volume has the cell's data: {}", bootstrap::advice(status));
                 Err(Problem::new(Reason::VolumesLost, message))
             }
         };
@@ -138,7 +141,7 @@ async fn advance_surveyed(
     } else {
         Some(Problem::new(Reason::UpdatingCertificates, "the members are getting their certificates"))
     };
-    Ok((link, step.or(of_certificates).or(of_service).or(of_hosts).or(of_zones)))
+    Ok((link, step.or(of_certificates).or(of_service).or(of_hosts).or(of_zones).or(of_backup)))
 }
 
 /// Puts what Kubernetes knows of the pods before the errors of the network.
@@ -233,7 +236,7 @@ async fn step(
     }
 }
 
-/// Deletes the cell's objects, but for its volumes and its CA.
+/// Deletes the cell's objects, but for its volumes, its CA and its backup's keys.
 pub(super) async fn dismantle(cell: ManagedScope<'_>) -> Result<(), Problem> {
     founding::clean_up(cell).await?;
     workload::dismantle(cell).await?;

@@ -3,6 +3,7 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
+use super::backup_secrets::{BACKUP_ANNOTATION, BackupSecrets, KEYS_VOLUME, kept_keys_name};
 use super::grace::fit_to_delay;
 use super::scope::ManagedScope;
 use super::survey::FORCE_VARIABLE;
@@ -14,9 +15,6 @@ pub(crate) const CELL_LABEL: &str = "tenure.dev/cell";
 
 /// Label of nodes.
 pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-
-/// Annotation of pods: a hash of the backup's Secrets, so that a change of them restarts the pods.
-pub(super) const BACKUP_ANNOTATION: &str = "tenure.dev/backup-secrets";
 
 pub(super) const CLUSTER_STATE: &str = "ETCD_INITIAL_CLUSTER_STATE";
 
@@ -93,7 +91,7 @@ pub(super) struct SetShape<'a> {
     /// Of its template for volumes.
     pub(super) size: &'a str,
     pub(super) class: Option<&'a String>,
-    pub(super) backup_hash: Option<String>,
+    pub(super) backup: Option<BackupSecrets>,
     pub(super) priority_class: Option<String>,
     pub(super) resources: Value,
     /// The most members in one zone. `None`: any number.
@@ -148,9 +146,10 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     args.extend(spec.extra_args.iter().map(|arg| json!(arg)));
 
     fit_to_delay(pod, &spec.extra_args);
-    adjust(template, cell, spec.backup.as_ref());
-    if let Some(hash) = &shape.backup_hash {
-        template["metadata"]["annotations"][BACKUP_ANNOTATION] = json!(hash);
+    let keys_name = shape.backup.as_ref().map_or_else(|| kept_keys_name(cell), |backup| backup.keys_name.clone());
+    adjust(template, cell, spec.backup.as_ref(), &keys_name);
+    if let Some(backup) = &shape.backup {
+        template["metadata"]["annotations"][BACKUP_ANNOTATION] = json!(backup.hash);
     }
     object
 }
@@ -204,12 +203,22 @@ pub(super) fn restore_pod(
             "volumes": [{ "name": "cells", "secret": { "secretName": name, "defaultMode": 0o440 } }],
         },
     });
-    adjust(&mut pod, cell, from.backup.as_ref().or(cell.spec.backup.as_ref()));
+
+    let backup = from.backup.as_ref().or(cell.spec.backup.as_ref());
+    let own_keys = cell.spec.backup.as_ref().map(|own| &own.key_secret_name);
+    let other_keys = backup.map(|backup| &backup.key_secret_name).filter(|name| Some(*name) != own_keys);
+    adjust(&mut pod, cell, backup, &other_keys.cloned().unwrap_or_else(|| kept_keys_name(cell)));
     pod
 }
 
-/// Sets what the pods of members and that of a restore have in common.
-fn adjust(template: &mut Value, ManagedScope { spec, .. }: ManagedScope<'_>, backup: Option<&CellBackup>) {
+/// Sets what the pods of members and that of a restore have in common. `keys_name` is the Secret
+/// with the backup's keys.
+fn adjust(
+    template: &mut Value,
+    ManagedScope { spec, .. }: ManagedScope<'_>,
+    backup: Option<&CellBackup>,
+    keys_name: &str,
+) {
     for (name, value) in spec.pod_labels.iter().flatten() {
         // The operator's own labels stay, because selectors depend on them.
         if name != "app.kubernetes.io/name" && name != CELL_LABEL {
@@ -244,9 +253,9 @@ fn adjust(template: &mut Value, ManagedScope { spec, .. }: ManagedScope<'_>, bac
         let variables = backup.credentials_secret_name.iter().map(|name| json!({ "secretRef": { "name": name } }));
         list(&mut container["envFrom"]).extend(variables);
 
-        let mount = json!({ "name": "backup", "mountPath": "/etc/tenure/backup", "readOnly": true });
+        let mount = json!({ "name": KEYS_VOLUME, "mountPath": "/etc/tenure/backup", "readOnly": true });
         list(&mut container["volumeMounts"]).push(mount);
-        let secret = json!({ "secretName": backup.key_secret_name, "defaultMode": 0o440 });
-        list(&mut pod["volumes"]).push(json!({ "name": "backup", "secret": secret }));
+        let secret = json!({ "secretName": keys_name, "defaultMode": 0o440 });
+        list(&mut pod["volumes"]).push(json!({ "name": KEYS_VOLUME, "secret": secret }));
     }
 }

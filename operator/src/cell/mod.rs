@@ -10,11 +10,14 @@
 //! 4. Otherwise one step is chosen (`plan`) and taken (`steps`). The next look sees what became of
 //!    it. A volume is given up only for a `successor`, and a wait names its `hindrance`.
 //!
-//! The volumes and the CA outlive the object. A new object of its name serves their data again.
-//! The volume of a damaged member outlives its claim too, until a person deletes it.
+//! The volumes, the CA and the backup's keys outlive the object. A new object of its name serves
+//! their data again. The volume of a damaged member outlives its claim too, until a person deletes
+//! it.
 
 mod addresses;
 mod authority;
+mod backup_secrets;
+mod bootstrap;
 mod capacity;
 mod certificates;
 mod client_list;
@@ -90,8 +93,13 @@ pub(crate) async fn reconcile(
     let mut status = object.status.clone().unwrap_or_default();
     let advanced = match &object.spec.managed {
         Some(spec) if !spec.paused => {
-            let cell = ManagedScope { operator: &operator, object: &object, spec, names };
+            let in_force = &bootstrap::without_used(spec, &mut status);
+            let cell = ManagedScope { operator: &operator, object: &object, spec: in_force, names };
             let advanced = managed::advance(cell, &mut status).await;
+            if advanced.is_ok() {
+                bootstrap::use_up(spec, &mut status);
+            }
+
             let (is_progressing, reason, message) = match &advanced {
                 Ok((_, None)) => (false, "Settled", "the cell is as its spec says"),
                 Ok((_, Some(step))) | Err(step) => (true, step.reason.as_str(), step.message.as_str()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Preconditions, PropagationPolicy, TypeMeta,
 };
@@ -11,13 +11,13 @@ use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::manifests::{self, BACKUP_ANNOTATION, CLUSTER_STATE, SetShape};
+use super::backup_secrets::BackupSecrets;
+use super::manifests::{self, CLUSTER_STATE, SetShape};
 use super::rank;
 use super::scope::ManagedScope;
 use super::survey::Survey;
 use crate::api::amount;
 use crate::api::cell::FOUNDED;
-use crate::api::schema::short_hash;
 use crate::context::is_false;
 use crate::objects::{apply, delete, delete_own, get_own, merge, only};
 use crate::problem::Problem;
@@ -97,6 +97,7 @@ pub(super) async fn apply_set(
     survivor: Option<usize>,
     found: Option<StatefulSet>,
     members_per_zone: Option<usize>,
+    backup: Result<Option<BackupSecrets>, Problem>,
 ) -> Result<Option<StatefulSet>, Problem> {
     let sets = cell.operator.own_api::<StatefulSet>();
     let spec = cell.spec;
@@ -121,23 +122,23 @@ pub(super) async fn apply_set(
         return Ok(None);
     }
 
-    let old_hash = old.template.metadata.and_then(|of| of.annotations?.remove(BACKUP_ANNOTATION));
-    if old_hash.is_some() && spec.backup.is_none() {
+    let old_backup = BackupSecrets::of(&old.template);
+    if old_backup.is_some() && spec.backup.is_none() {
         let message = "the members now restart without a backup: if that is a mistake, set spec.managed.backup again";
         cell.operator.event(cell.object, EventType::Warning, "SwitchingBackupOff", message).await;
     }
 
     // Pods could not start without those Secrets.
-    let backup_hash = match backup_hash(cell).await {
-        Err(_) if found.is_some() && !is_changed => old_hash,
-        hash => hash?,
+    let backup = match backup {
+        Err(_) if found.is_some() && !is_changed => old_backup,
+        backup => backup?,
     };
     let resources = match &spec.resources {
         Some(own) => json!(own),
         None => rank::default_resources(old.template.spec.as_ref(), survey),
     };
     let priority_class = rank::priority_class(cell).await?;
-    let shape = SetShape { replicas, survivor, size, class, backup_hash, priority_class, resources, members_per_zone };
+    let shape = SetShape { replicas, survivor, size, class, backup, priority_class, resources, members_per_zone };
 
     // This also shows that Kubernetes will accept a successor.
     let wanted = manifests::stateful_set(cell, &shape);
@@ -166,21 +167,6 @@ pub(super) fn bytes_of(size: &str) -> Option<u64> {
         Some(thousandths) => Some(amount::parse(thousandths)?.div_ceil(1_000)),
         None => amount::parse(size),
     }
-}
-
-/// Returns a hash of the backup's key and credentials, which members read only when they start.
-async fn backup_hash(cell: ManagedScope<'_>) -> Result<Option<String>, Problem> {
-    let Some(backup) = &cell.spec.backup else { return Ok(None) };
-
-    let mut all = Vec::new();
-    for name in [&backup.key_secret_name].into_iter().chain(&backup.credentials_secret_name) {
-        let Some(secret) = cell.operator.own_api::<Secret>().get_opt(name).await? else {
-            let message = format!("the backup needs the Secret {}/{name}", cell.operator.namespace);
-            return Err(Problem::new(Reason::SecretNotFound, message));
-        };
-        all.push(secret.data);
-    }
-    Ok(Some(short_hash(json!(all).to_string())))
 }
 
 fn size_of(claim: &PersistentVolumeClaim) -> Option<&String> {

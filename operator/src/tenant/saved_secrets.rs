@@ -21,6 +21,7 @@ use super::plane_record::PlaneRecord;
 use super::steps::TenantScope;
 use super::stored_keys;
 use crate::context::set_condition;
+use crate::keyring::{self, KEPT_SEALING_KEYS};
 use crate::link::CellLink;
 use crate::objects::delete;
 use crate::planes::{PLANE_KIND, setup_of};
@@ -196,12 +197,11 @@ async fn names_of_planes(scope: &TenantScope<'_>, tenant: &api::Tenant) -> Resul
 
 async fn keys(scope: &TenantScope<'_>) -> Result<SealingKeys, Problem> {
     let title = format!("{}/{KEY_SECRET}", scope.operator.namespace);
-    let secret = scope.operator.own_api::<Secret>().get_opt(KEY_SECRET).await?;
-    let Some(content) = secret.and_then(|secret| secret.data?.remove("key")) else {
+    let Some(content) = keyring::keep(scope.operator, KEY_SECRET, KEPT_SEALING_KEYS).await? else {
         let message = format!("saveSecrets needs the Secret {title}, with the entry key: see docs/start/kamaji.md");
         return Err(Problem::new(Reason::SecretNotFound, message));
     };
-    SealingKeys::parse(&content.0).map_err(|error| Problem::new(Reason::InvalidSecret, format!("{title}: {error}")))
+    SealingKeys::parse(&content).map_err(|error| Problem::new(Reason::InvalidSecret, format!("{title}: {error}")))
 }
 
 fn place_of(scope: &TenantScope<'_>) -> String {

@@ -2,6 +2,7 @@
 //!
 //! A sealed value is a version, the id of its key, and the output of the backup's cipher.
 
+pub use tenure_archive::key_lines;
 use tenure_archive::{KeyError, OperatorKeys};
 
 const VERSION: u8 = 1;

@@ -44,13 +44,14 @@ func (c customer) startOperator() (kill func()) {
 	return c.start(harness.Built(c.t, "tenure-operator"), "--namespace=platform", "--resync-seconds=1")
 }
 
-// sealWith gives the operator a key for each of these digits.
+// sealWith gives the operator a key for each of these digits. All other keys are lost.
 func (c customer) sealWith(digits ...string) {
 	var lines []string
 	for _, digit := range digits {
 		lines = append(lines, strings.Repeat(digit, 64))
 	}
-	c.sh(`kubectl -n platform create secret generic tenure-sealing-key --from-literal=key='%s' --dry-run=client -o yaml | kubectl apply -f -`,
+	c.sh(`kubectl -n platform create secret generic tenure-sealing-key --from-literal=key='%s' --dry-run=client -o yaml | kubectl apply -f -
+		kubectl -n platform delete secret tenure-operator-kept-keys --ignore-not-found --wait=false`,
 		strings.Join(lines, "\n"))
 }
 

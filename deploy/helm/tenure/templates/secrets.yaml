@@ -1,13 +1,10 @@
 {{- range $name, $entries := .Values.secrets }}
 {{- $present := lookup "v1" "Secret" $.Release.Namespace $name | dig "data" "key" "" | b64dec }}
 {{- $given := $entries.key | default "" | toString }}
-{{- if $present }}
-{{- $isKept := false }}
-{{- range regexFindAll "(?m)^[^#\\s]+" $present -1 }}
-{{- $isKept = or $isKept (contains . $given) }}
-{{- end }}
-{{- if not $isKept }}
-{{- fail (printf "these values would replace the key in the Secret %s, and only that key opens what it has sealed: give the earlier key too, as a further line" $name) }}
+{{- /* The operator keeps every key that it has seen. This guard is for a key that it has not. */}}
+{{- with regexFind "(?m)^[^#\\s]+" $present }}
+{{- if not (contains . $given) }}
+{{- fail (printf "these values would replace the key in the first line of the Secret %s, and only that key opens what it has sealed: give that key too, or remove secrets.%s from the values, which leaves the Secret as it is" $name $name) }}
 {{- end }}
 {{- end }}
 ---
