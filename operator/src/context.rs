@@ -25,7 +25,7 @@ use crate::reservations::Reservations;
 use crate::returns::ClientReturns;
 use crate::unserved::Unserved;
 
-const FINALIZER: &str = "tenure.dev/cleanup";
+pub(crate) const FINALIZER: &str = "tenure.dev/cleanup";
 
 pub(crate) const CLIENTS_AT_RISK: &str = "ClientsAtRisk";
 pub(crate) const READY: &str = "Ready";

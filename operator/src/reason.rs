@@ -47,9 +47,12 @@ reasons! {
          may have it for a minute after a node of the cluster's DNS has died.";
     CellNotFounded, Founding: PASSING =>
         "Look at the Cell. A new Cell with a backup waits until it has listed the store.";
-    CellInUse, DataStoreInUse: PASSING => "The deletion waits. Delete, move or restart what the message names.";
+    CellInUse: PASSING => "The deletion waits. Delete, move or restart what the message names.";
+    DataStoreInUse: PASSING =>
+        "The deletion waits, because a control plane uses the tenant. If the deletion is a mistake, \
+         [get the Tenant back](../start/kamaji.md#only-the-tenant-was-deleted).";
     SourceNotFound: PASSING =>
-        "Wait if the backup has not reached the time. Otherwise create the Tenant again with another source.";
+        "Wait if the backup has not reached the time. Otherwise name another source.";
     SecretNotFound, SigningFailed: PASSING => "Certificates are not renewed meanwhile. Follow the message.";
     BackupUnread: PASSING =>
         "A new Tenant waits for a backup's store. See [recovery](../operations/operator-recovery.md#the-objects-are-lost).";
@@ -76,7 +79,7 @@ reasons! {
     DataStoreShared, DataStoreOverridden: STALLED => "Give each control plane one Tenant.";
     PlaneMissesData: STALLED =>
         "A control plane of Kamaji has another prefix or user than the tenant's data. \
-         [Bring it back](../start/kamaji.md#bring-a-control-plane-back).";
+         [Correct the control plane](../start/kamaji.md#the-control-plane-misses-its-data).";
     Erased: STALLED =>
         "Kamaji has deleted the tenant's control plane. \
          [Bring it back](../start/kamaji.md#bring-a-deleted-cluster-back), or begin empty.";
@@ -94,6 +97,7 @@ reasons! {
     WouldShutOut: STALLED =>
         "A move or a change of addresses waits for the clients that the message names. Restart them with the present \
          Secret, or set the annotation in the message.";
+    SourceUsed: STALLED => "The `source` has [acted before](#copies). Undelete the later data, or ask for another copy.";
     NotMoved: STALLED => "Allow the move, or set `spec.cell` to where the tenant is.";
     Moved: STALLED =>
         "Add the Cell that serves the tenant. If the tenant was deleted, `tenurectl check` says how to delete its \

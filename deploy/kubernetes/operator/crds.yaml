@@ -74,6 +74,7 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+                x-kubernetes-map-type: atomic
               cordoned:
                 default: false
                 description: The cell gets no further Tenants.
@@ -129,7 +130,9 @@ spec:
                         nullable: true
                         type: string
                       keySecretName:
-                        description: Secret in the operator's namespace whose entry "key" encrypts the backup.
+                        description: |-
+                          Secret in the operator's namespace whose entry "key" encrypts the backup. The operator keeps
+                          every key that it has seen there in the Secret tenure-NAME-kept-keys.
                         type: string
                       url:
                         description: s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
@@ -140,7 +143,9 @@ spec:
                     - url
                     type: object
                   bootstrap:
-                    description: How the cell is founded when no volume has its data. It has no effect otherwise.
+                    description: |-
+                      How the cell is founded when no volume has its data. It has no effect otherwise. Only
+                      {source: Backup} counts for more than one loss.
                     nullable: true
                     properties:
                       backup:
@@ -154,7 +159,9 @@ spec:
                             nullable: true
                             type: string
                           keySecretName:
-                            description: Secret in the operator's namespace whose entry "key" encrypts the backup.
+                            description: |-
+                              Secret in the operator's namespace whose entry "key" encrypts the backup. The operator keeps
+                              every key that it has seen there in the Secret tenure-NAME-kept-keys.
                             type: string
                           url:
                             description: s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
@@ -304,6 +311,7 @@ spec:
                       fsGroup, from here or from the cluster, to read their Secrets.
                     nullable: true
                     type: object
+                    x-kubernetes-map-type: atomic
                     x-kubernetes-preserve-unknown-fields: true
                   priorityClassName:
                     description: "PriorityClass of the pods, or \"\" for none. Default: tenure-critical, if that class exists."
@@ -428,6 +436,7 @@ spec:
                         description: "Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/"
                         type: object
                     type: object
+                    x-kubernetes-map-type: atomic
                   serverNames:
                     description: Further host names and IP addresses in the members' certificate for clients.
                     items:
@@ -679,6 +688,7 @@ spec:
                       requirements are ANDed.
                     type: object
                 type: object
+                x-kubernetes-map-type: atomic
             type: object
             x-kubernetes-validations:
             - message: set either managed or external
@@ -907,6 +917,12 @@ spec:
                 description: The tenants beside default, and the most that are placed here, such as 28/30.
                 nullable: true
                 type: string
+              usedBootstrap:
+                description: >-
+                  A hash of a spec.managed.bootstrap beside which the cell has served. It does
+                  not act again.
+                nullable: true
+                type: string
               version:
                 description: Release of the member that answered.
                 nullable: true
@@ -992,6 +1008,7 @@ spec:
         description: A virtual etcd in a Cell.
         properties:
           spec:
+            default: {}
             description: What the tenant is to be.
             properties:
               cell:
@@ -1043,6 +1060,7 @@ spec:
                       requirements are ANDed.
                     type: object
                 type: object
+                x-kubernetes-map-type: atomic
               credentials:
                 default: {}
                 description: The Secret for a kube-apiserver.
@@ -1279,7 +1297,6 @@ spec:
                 nullable: true
                 properties:
                   names:
-                    default: []
                     description: >-
                       Secrets of this namespace. Those of a TenantControlPlane are saved without
                       being named.
@@ -1289,8 +1306,11 @@ spec:
                     maxItems: 32
                     type: array
                 type: object
+                x-kubernetes-map-type: atomic
               source:
-                description: "The tenant begins as a copy of another one of this namespace. Default: it begins empty."
+                description: |-
+                  The tenant begins as a copy of another one of this namespace. Remove the field once the
+                  Tenant is ready. Default: it begins empty.
                 nullable: true
                 properties:
                   nameInCell:
@@ -1337,11 +1357,7 @@ spec:
             x-kubernetes-validations:
             - message: set cell or cellSelector, not both
               rule: "!has(self.cell) || !has(self.cellSelector)"
-            - message: source is immutable
-              rule: >-
-                has(self.source) == has(oldSelf.source) && (!has(self.source) || self.source ==
-                oldSelf.source)
-            - message: kamaji cannot be added or removed
+            - message: "kamaji cannot be added or removed; if the manifest has kamaji: {}, write kamaji: {historySeconds: 300}"
               rule: has(self.kamaji) == has(oldSelf.kamaji)
           status:
             default:
@@ -1550,6 +1566,20 @@ spec:
                 description: The Secret with the credentials.
                 nullable: true
                 type: string
+              source:
+                description: What is remembered of spec.source, so that the field can be removed.
+                nullable: true
+                properties:
+                  hash:
+                    description: A hash of the whole field.
+                    type: string
+                  nameInCell:
+                    description: Its nameInCell.
+                    nullable: true
+                    type: string
+                required:
+                - hash
+                type: object
               suspendedBy:
                 description: |-
                   Who has suspended the tenant: Nobody, its Spec, a label of its Namespace, or an
@@ -1614,6 +1644,11 @@ spec:
         - spec
         title: TenantObject
         type: object
+        x-kubernetes-validations:
+        - message: >-
+            source is immutable once the Tenant has a Cell, and can be removed only after
+            the copy is made, because the tenant would begin empty
+          rule: "has(self.spec.source) ? has(oldSelf.spec.source) && self.spec.source == oldSelf.spec.source || !has(oldSelf.status) || !has(oldSelf.status.cell) : !has(oldSelf.spec.source) || has(oldSelf.status) && has(oldSelf.status.nameInCell)"
     selectableFields:
     - jsonPath: .status.cell
     served: true

@@ -31,6 +31,10 @@ pub(crate) const NAME_ANNOTATION: &str = "tenure.dev/name-in-cell";
 /// Annotation by which a person says that a new `Tenant` has no data in a backup that is away.
 pub(crate) const NEW_ANNOTATION: &str = "tenure.dev/new";
 
+/// Annotation by which a person lets a `source` act again. It names the deleted copy that is given
+/// up, so it counts once.
+pub(crate) const COPY_AGAIN_ANNOTATION: &str = "tenure.dev/copy-again";
+
 /// Annotation of a DataStore: namespace and name of its `Tenant`.
 pub(crate) const TENANT_ANNOTATION: &str = "tenure.dev/tenant";
 
@@ -43,12 +47,27 @@ const LABELS_MAX: usize = 63;
 /// The format date-time of Kubernetes takes any character before the fraction of a second.
 const TIME_OF_DAY: &str = "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]";
 
+/// Server-side apply makes null of a `kamaji` that it has emptied, and a rule takes null for absent.
+const KAMAJI_STAYS: &str =
+    "kamaji cannot be added or removed; if the manifest has kamaji: {}, write kamaji: {historySeconds: 300}";
+
+/// A source is free until the tenant is placed. It may go once it has been copied, but not before,
+/// because the tenant would begin empty.
+const SOURCE_RULE: &str = "has(self.spec.source) \
+    ? has(oldSelf.spec.source) && self.spec.source == oldSelf.spec.source \
+        || !has(oldSelf.status) || !has(oldSelf.status.cell) \
+    : !has(oldSelf.spec.source) || has(oldSelf.status) && has(oldSelf.status.nameInCell)";
+
+const SOURCE_STAYS: &str = "source is immutable once the Tenant has a Cell, and can be removed only after the copy is \
+    made, because the tenant would begin empty";
+
 /// What the tenant is to be.
 #[derive(Clone, Debug, CustomResource, Deserialize, KubeSchema, Serialize)]
 #[kube(group = "tenure.dev", version = "v1alpha1", kind = "Tenant", category = "tenure", namespaced)]
 #[kube(shortname = "tten")]
 #[kube(root = "TenantObject", status = "TenantObjectStatus", doc = "A virtual etcd in a Cell.")]
 #[kube(selectable = ".status.cell")]
+#[kube(validation = Rule::new(SOURCE_RULE).message(SOURCE_STAYS))]
 #[kube(
     printcolumn = r#"{"name":"Ready","type":"string","jsonPath":".status.conditions[?(@.type=='Ready')].status"}"#,
     printcolumn = r#"{"name":"Reason","type":"string","jsonPath":".status.conditions[?(@.type=='Ready')].reason"}"#,
@@ -62,14 +81,14 @@ const TIME_OF_DAY: &str = "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]";
     printcolumn = r#"{"name":"Age","type":"date","jsonPath":".metadata.creationTimestamp"}"#
 )]
 #[x_kube(validation = Rule::new("!has(self.cell) || !has(self.cellSelector)").message("set cell or cellSelector, not both"))]
-#[x_kube(validation = immutable("source"))]
-#[x_kube(validation = Rule::new("has(self.kamaji) == has(oldSelf.kamaji)").message("kamaji cannot be added or removed"))]
+#[x_kube(validation = Rule::new("has(self.kamaji) == has(oldSelf.kamaji)").message(KAMAJI_STAYS))]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TenantSpec {
     /// Name of the Cell. A change moves the tenant, if both Cells have allowMoves.
     #[schemars(regex(pattern = OBJECT_NAME))]
     pub(crate) cell: Option<String>,
     /// A new tenant goes to the matching Cell with the fewest tenants. Default: all Cells match.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) cell_selector: Option<LabelSelector>,
     /// Limits that replace the cell's. A rate of none also lets the tenant slow its neighbours
     /// down.
@@ -87,7 +106,8 @@ pub(crate) struct TenantSpec {
     /// What happens to the data when this object is deleted.
     #[serde(default)]
     pub(crate) deletion_policy: DeletionPolicy,
-    /// The tenant begins as a copy of another one of this namespace. Default: it begins empty.
+    /// The tenant begins as a copy of another one of this namespace. Remove the field once the
+    /// Tenant is ready. Default: it begins empty.
     pub(crate) source: Option<TenantSource>,
     /// The Secret for a kube-apiserver.
     #[serde(default)]
@@ -97,6 +117,7 @@ pub(crate) struct TenantSpec {
     /// Saves the control plane's own Secrets inside the tenant, sealed with the operator's Secret
     /// tenure-sealing-key. A Tenant that gets this data later creates them again. For Kamaji {} is
     /// enough.
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub(crate) save_secrets: Option<WantedSaving>,
 }
 
@@ -104,7 +125,7 @@ pub(crate) struct TenantSpec {
 pub(crate) struct WantedSaving {
     /// Secrets of this namespace. Those of a TenantControlPlane are saved without being named.
     #[schemars(length(max = 32), inner(regex(pattern = OBJECT_NAME)))]
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) names: Vec<String>,
 }
 
@@ -235,6 +256,8 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) next_compaction: Option<SeenRevision>,
     /// The data was there before this object. Not set by version 0.1.0.
     pub(crate) adopted: Option<bool>,
+    /// What is remembered of spec.source, so that the field can be removed.
+    pub(crate) source: Option<NotedSource>,
     /// The Cell that the tenant is moving to.
     pub(crate) moving_to: Option<String>,
     /// Cells that were down when a move to them was cancelled. Their copies are still to be
@@ -249,6 +272,15 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) forwarding_hash: Option<String>,
     /// The CAs that the Secret has, of its Cell and the former ones.
     pub(crate) trusted: Option<Vec<TrustedCell>>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NotedSource {
+    /// A hash of the whole field.
+    pub(crate) hash: String,
+    /// Its nameInCell.
+    pub(crate) name_in_cell: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -372,8 +404,15 @@ impl TenantObject {
         self.spec.credentials.secret_name.clone().unwrap_or_else(|| format!("{}-etcd", self.name_any()))
     }
 
+    /// Returns the source that the spec has, or has had.
+    pub(crate) fn noted_source(&self) -> Option<NotedSource> {
+        let Some(source) = &self.spec.source else { return self.status.as_ref()?.source.clone() };
+        let hash = short_hash(serde_json::json!(source).to_string());
+        Some(NotedSource { hash, name_in_cell: source.name_in_cell.clone() })
+    }
+
     pub(crate) fn source_hash(&self) -> Option<String> {
-        self.spec.source.as_ref().map(|source| short_hash(serde_json::json!(source).to_string()))
+        self.noted_source().map(|source| source.hash)
     }
 
     /// Returns the tenant's labels in its cell.

@@ -15,9 +15,10 @@ use serde_json::{Value, json};
 use super::credentials::CellReach;
 use super::steps::TenantScope;
 use crate::api::tenant::{TENANT_ANNOTATION, TenantObject};
-use crate::objects::{apply, get_own, is_owned, merge};
+use crate::objects::{apply, is_owned, merge};
 use crate::planes::{API_VERSION, data_stores};
 use crate::problem::Problem;
+use crate::reason::Reason;
 
 /// Kamaji shows this name as the reason why the DataStore is not ready.
 const MISSING_SECRET: &str = "tenure-tenant-is-unavailable";
@@ -90,9 +91,35 @@ impl DataStore {
 
         let found = match &self.own {
             Some(own) => Some(own.clone()),
-            None => get_own(&self.api, &self.name, object).await?,
+            None => self.check_free(object).await?,
         };
         apply(&self.api, found, wanted, object).await.map(drop)
+    }
+
+    /// Refuses a name that is taken. Returns the object's own DataStore, if that has appeared
+    /// meanwhile.
+    async fn check_free(&self, object: &TenantObject) -> Result<Option<DynamicObject>, Problem> {
+        let found = self.api.get_opt(&self.name).await?;
+        let Some(other) = found.as_ref().filter(|found| !is_owned(*found, object)) else { return Ok(found) };
+
+        let owner = other.annotations().get(TENANT_ANNOTATION).and_then(|title| title.split_once('/'));
+        let message = match owner {
+            Some((namespace, name))
+                if Some(namespace) == object.namespace().as_deref() && name != object.name_any() =>
+            {
+                format!(
+                    "DataStore {} belongs to the Tenant {name}: if that Tenant was renamed, give it its former name \
+                     again, because its data goes by that name; or else choose another dataStoreName",
+                    self.name
+                )
+            }
+            Some(_) | None => format!(
+                "DataStore {} belongs to somebody else: choose another dataStoreName, or delete that DataStore if no \
+                 control plane uses it",
+                self.name
+            ),
+        };
+        Err(Problem::new(Reason::NameTaken, message))
     }
 
     /// Has Kamaji skip the planes until the next [`DataStore::write`].

@@ -13,9 +13,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use serde_json::json;
 use tenure_admin_api::{TENANT_CA_UNIT, v1 as api};
 use tenure_provisioner::fleet::labels::ERASED_LABEL;
 use tenure_provisioner::fleet::{HISTORY_LABEL, Residence};
+use tenure_provisioner::output::shell_word;
 use tenure_x509::sign::{Certified, PrivateKey};
 
 use super::credentials::{self, CellReach, Destination};
@@ -26,7 +29,7 @@ use super::steps::TenantScope;
 use super::survey::TenantSurvey;
 use crate::api::schema::short_hash;
 use crate::api::tenant::{KamajiStatus, STAND_IN_LABEL, SeenRevision, Suspender, TenantObject, WantedCredentials};
-use crate::context::{now_seconds, time_of};
+use crate::context::{FINALIZER, now_seconds, time_of};
 use crate::link::CellLink;
 use crate::objects::{apply, delete, delete_own, get_own, tls_secret};
 use crate::pki::certified_in;
@@ -362,6 +365,22 @@ pub(super) async fn compact(
     Ok(())
 }
 
+/// Returns how a `Tenant` that was deleted by mistake comes back. Without its finalizer the object
+/// goes and leaves all as it is, whatever its policy says, and the next object adopts that.
+fn way_back(object: &TenantObject) -> String {
+    let at = object.finalizers().iter().position(|name| name == FINALIZER).unwrap_or_default();
+    let path = format!("/metadata/finalizers/{at}");
+    let patch = json!([{ "op": "test", "path": path, "value": FINALIZER }, { "op": "remove", "path": path }]);
+    format!(
+        "The deletion waits, and the cluster keeps running. If this Tenant was deleted by mistake, run kubectl -n {} \
+         patch tenants.tenure.dev {} --type=json -p {}; then apply its manifest again under the same name, so that \
+         the new Tenant adopts the data",
+        object.namespace().unwrap_or_default(),
+        object.name_any(),
+        shell_word(&patch.to_string())
+    )
+}
+
 /// Deletes the DataStore, its Secrets and its stand-in, once no control plane uses them.
 pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem> {
     let operator = scope.operator;
@@ -375,7 +394,12 @@ pub(super) async fn withdraw(scope: &mut TenantScope<'_>) -> Result<(), Problem>
     {
         let listed = users_of(own).first().map(ToString::to_string);
         if let Some(user) = listed.or(overriding(operator, name).await?).or(arriving(operator, name).await?) {
-            let message = format!("the TenantControlPlane {user} uses the tenant: delete it first");
+            let lives = setup_of(operator, &user).await?.is_some_and(|plane| !plane.is_deleted);
+            let message = if lives {
+                format!("the TenantControlPlane {user} still uses the tenant. {}", way_back(&scope.object))
+            } else {
+                format!("the deletion waits until Kamaji has deleted the TenantControlPlane {user}")
+            };
             return Err(Problem::new(Reason::DataStoreInUse, message));
         }
 

@@ -79,9 +79,7 @@ async fn report_unreadable(
 ) -> Result<Duration, Problem> {
     let problem = Problem::new(
         Reason::InvalidSpec,
-        format!(
-            "the spec cannot be read: {error}: correct that value; a source cannot change, so create the Tenant again for that"
-        ),
+        format!("the spec cannot be read: {error}: correct that value, or create the Tenant again if that is refused"),
     );
 
     let kind = ApiResource::erase::<TenantObject>(&());
@@ -124,6 +122,7 @@ pub(crate) async fn reconcile(
 
     let scope = &mut TenantScope { operator: &operator, status: suspension::first_status(&object), object };
     scope.status.operation = None;
+    scope.status.source = scope.object.noted_source();
 
     let outcome = if is_deleted { end(scope).await } else { advance(scope, None).await };
     let (ready, pending) = match outcome {

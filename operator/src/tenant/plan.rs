@@ -15,7 +15,7 @@ use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::life::KnownState;
 use tenure_provisioner::fleet::member_problems::DiskRoom;
 use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded, with_backup_if_any, with_room_if_any};
-use tenure_provisioner::output::moment;
+use tenure_provisioner::output::{moment, shell_word};
 
 use crate::api::cell::INCOMPLETE_ANNOTATION;
 use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION, NEW_ANNOTATION};
@@ -208,9 +208,13 @@ fn adopt_or_place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
 /// Places an object whose data no cell has, unless something shows that it may have had data.
 fn place_unless_lost(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     let what = if let Some(claim) = &facts.claim {
-        format!("{claim} for this Tenant: add its Cell, or remove {NAME_ANNOTATION}")
+        format!(
+            "{claim} for this Tenant: add its Cell, run tenurectl tenant undelete {} if that tenant was deleted, or \
+             remove {NAME_ANNOTATION}",
+            shell_word(claim)
+        )
     } else if let Some(secret) = &facts.earlier_secret {
-        format!("the Secret {secret}: add its Cell, or delete the Secret")
+        format!("the Secret {secret}: add its Cell, undelete the tenant with tenurectl, or delete the Secret")
     } else if let Some(cell) = &facts.deleted_cell {
         format!(
             "this Tenant, which Cell {cell} kept: create that Cell again, or remove the Tenant from the ConfigMap \
@@ -410,4 +414,19 @@ fn follow(facts: &TenantFacts, home: &CellFacts) -> Result<TenantStep, Problem> 
     let message =
         format!("Cell {} has no tenant {name} any more: undelete, restore or create it with tenurectl", home.name);
     Err(Problem::new(Reason::Lost, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_object_of_a_deleted_tenant_is_told_to_undelete() {
+        let annotated = TenantFacts { claim: Some("acme-1f".into()), ..TenantFacts::default() };
+        let with_secret = TenantFacts { earlier_secret: Some("acme-etcd".into()), ..TenantFacts::default() };
+        for (facts, words) in [(annotated, "run tenurectl tenant undelete acme-1f "), (with_secret, "undelete")] {
+            let problem = place_unless_lost(&facts).unwrap_err();
+            assert!(problem.message.contains(words), "{}", problem.message);
+        }
+    }
 }

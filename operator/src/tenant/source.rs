@@ -2,13 +2,17 @@
 //!
 //! An object may copy only tenants of its own namespace. All others count as missing, in the same
 //! words.
+//!
+//! A source may stay in Git. So one that names a past, or a tenant without an object, is not copied
+//! a second time for the same namespace and name, unless a person says so.
 
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::is_suspended_by_hand;
-use tenure_provisioner::fleet::life::KnownState;
+use tenure_provisioner::fleet::life::{KnownState, Witnesses};
 use tenure_provisioner::fleet::{CellClient, Residence};
+use tenure_provisioner::output::{moment, shell_word};
 use tenure_provisioner::transfer::backup::{PastHistory, Until};
 use tenure_provisioner::transfer::clone::clone_tenant;
 use tenure_provisioner::transfer::locate::{WantedPast, locate};
@@ -18,7 +22,7 @@ use tonic::Code;
 
 use crate::api::amount::limits_of;
 use crate::api::cell::CellObject;
-use crate::api::tenant::{NAMESPACE_LABEL, TenantObject};
+use crate::api::tenant::{COPY_AGAIN_ANNOTATION, NAMESPACE_LABEL, SOURCE_LABEL, TenantObject};
 use crate::context::Operator;
 use crate::jobs::JobProgress;
 use crate::link::CellLink;
@@ -41,6 +45,38 @@ pub(super) async fn source_object(operator: &Operator, object: &TenantObject) ->
         Problem::new(Reason::SourceNotFound, format!("this namespace has no Tenant {name}: name another source"));
     let source = operator.api_beside(object).get_opt(name).await?.ok_or(missing)?;
     Ok(Some(source))
+}
+
+/// Refuses a source of which an earlier object of this name had a copy, by what the backups know.
+/// The same manifest would otherwise bring back an older state than that copy had at its end.
+pub(super) async fn check_unused(object: &TenantObject, cells: Vec<CellClient>) -> Result<(), Problem> {
+    let Some(source) = &object.spec.source else { return Ok(()) };
+    let is_fresh_clone = source.tenant.is_some() && source.revision.is_none() && source.time.is_none();
+    if is_fresh_clone {
+        return Ok(());
+    }
+
+    let evidence = Witnesses::of_cells(cells).ask::<TransferError>(None).await?;
+    let ended = evidence.lives().into_iter().filter(|life| life.served().next().is_none());
+    let last_states = ended.flat_map(|life| life.newest().candidates().to_vec());
+    let is_copy = |state: &KnownState| {
+        let labels = state.labels();
+        object.is_named_in(&labels) && labels.get(SOURCE_LABEL) == object.source_hash().as_ref()
+    };
+    let last_copy = last_states.filter(is_copy).max_by_key(|state| (state.stay.until_seconds, state.stay.id));
+    let Some(copy) = last_copy else { return Ok(()) };
+
+    if object.annotations().get(COPY_AGAIN_ANNOTATION) == Some(&copy.stay.name) {
+        return Ok(());
+    }
+    let message = format!(
+        "spec.source was copied for an earlier Tenant of this name, which had its own data until {until}. To get that \
+         data back, run tenurectl tenant undelete {name}; to go back to the source once more, set the annotation \
+         {COPY_AGAIN_ANNOTATION}={name}",
+        name = shell_word(&copy.stay.name),
+        until = moment(copy.stay.until_seconds * 1_000),
+    );
+    Err(Problem::new(Reason::SourceUsed, message))
 }
 
 pub(super) async fn find(

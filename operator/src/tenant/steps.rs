@@ -59,6 +59,7 @@ impl TenantScope<'_> {
     /// Everything that can refuse the tenant comes before the status, because that is for good.
     pub(super) async fn place(&mut self, survey: &TenantSurvey, cell: String) -> Result<(), Problem> {
         limits_of(&self.object.spec.limits)?;
+        source::check_unused(&self.object, survey.fleet()).await?;
         source::find(self.operator, &self.object, &mut survey.answer(&cell)?.0).await?;
 
         self.status.cell = Some(cell);

@@ -164,7 +164,7 @@ async fn check_namesakes(scope: &TenantScope<'_>) -> Result<(), Problem> {
         return Ok(());
     }
 
-    let own = [Some(object.name_in_cell()), object.spec.source.as_ref().and_then(|source| source.name_in_cell.clone())];
+    let own = [Some(object.name_in_cell()), object.noted_source().and_then(|source| source.name_in_cell)];
     for (cell, names) in scope.operator.listings.namesakes(object) {
         for name in names.into_iter().filter(|name| !own.iter().flatten().any(|own| own == name)) {
             let Ok(mut link) = scope.operator.link(&cell).await else { continue };
