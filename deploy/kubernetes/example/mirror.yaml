@@ -2,6 +2,7 @@
 #
 # Seed and start that etcd first, under the same name of the tenant as here. The Secret
 # store-mirror has its `endpoints`, its `ca.crt`, and a client's `tls.crt` and `tls.key`.
+# docs/operations/operator-access.md writes the seed from outside the cluster.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: store-mirror}

@@ -26,7 +26,9 @@ metadata: {name: tenure-administrator}
 rules:
   - {apiGroups: [tenure.dev], resources: [cells, tenants], verbs: [get, list, watch]}
   - {apiGroups: [tenure.dev], resources: [tenants], verbs: [patch]}
-  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [get, list, watch]}
+  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes, datastores], verbs: [get, list, watch]}
+  # A control plane's pods may be in any namespace.
+  - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
   # The events of a Cell are in the namespace default, and those of a Tenant in its own.
   - {apiGroups: [""], resources: [events], verbs: [list]}
 ---
@@ -36,7 +38,9 @@ kind: ClusterRole
 metadata: {name: tenure-viewer}
 rules:
   - {apiGroups: [tenure.dev], resources: [cells, tenants], verbs: [get, list, watch]}
-  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [get, list, watch]}
+  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes, datastores], verbs: [get, list, watch]}
+  # A control plane's pods may be in any namespace.
+  - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
   # The events of a Cell are in the namespace default, and those of a Tenant in its own.
   - {apiGroups: [""], resources: [events], verbs: [list]}
 ---
@@ -99,14 +103,14 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: tenure-administrator, namespace: tenure}
 rules:
-  - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch]}
 ---
 # Source: tenure/templates/on-call.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: tenure-viewer, namespace: tenure}
 rules:
-  - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch]}
 ---
 # Source: tenure/templates/roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -22,19 +22,21 @@ func moreCells(c *cluster) {
 	got := c.sh(`%s -s templates/cell.yaml | kubectl create --dry-run=server -f - -o jsonpath="%s"`, template+values, fields)
 	harness.Equal(c.t, "cells", got, "main true 3 true backup-key;second false 5 true backup-key;")
 
-	c.sh("kubectl -n tenure create secret generic sealing --from-literal=key=former")
+	c.sh("kubectl -n tenure create secret generic sealing --from-file=key=<(echo former; echo oldest)")
 	const withKey = template + "--dry-run=server --take-ownership -s templates/secrets.yaml --set-file secrets.sealing.key="
-	c.refused("would replace the key", withKey+"<(echo later)")
+	c.refused("would replace the key", withKey+"<(echo later; echo oldest)")
 	c.sh("%s<(echo later; echo former)", withKey)
 }
 
 // onCall asks what each role may do.
 func onCall(c *cluster) {
+	c.defineKamaji()
 	c.sh("%s -s templates/on-call.yaml --set 'onCall.administrators={full},onCall.viewers={view}' | kubectl apply -f -", template)
 	for group, want := range map[string]string{"view": "yes yes no no no no no no", "full": "yes yes yes no no no no yes"} {
 		c.await(want, `echo $(for may in 'list cells' 'get pods/tenure-main-4 --subresource=log' 'create pods/tenure-main-4 --subresource=exec' \
 			'create pods/tenure-operator-1 --subresource=exec' 'get pods/tenure-operator-1 --subresource=log' 'get secrets' 'patch cells' 'patch tenants'
 			do kubectl -n tenure auth can-i $may --as=ada --as-group=%s || true; done)`, group)
+		c.sh("for kind in pods datastores.kamaji.clastix.io; do kubectl auth can-i list $kind -A --as=ada --as-group=%s; done", group)
 	}
 }
 
@@ -79,6 +81,7 @@ func TestChart(t *testing.T) {
 	}
 
 	t.Run("MoreCells", func(t *testing.T) { moreCells(c.on(t)) })
+	t.Run("EmptiedObjects", func(t *testing.T) { emptiedObjects(c.on(t)) })
 	t.Run("OnCall", func(t *testing.T) { onCall(c.on(t)) })
 
 	// Helm and Flux wait for an object that no operator has seen.
@@ -101,7 +104,7 @@ func TestChart(t *testing.T) {
 		c := c.on(t)
 		managed := func(more string) string { return `managed: {image: tenure, version: "1", ` + more + `}` }
 		external := `external: {endpoints: ["https://a.example:2382"], secretName: a}`
-		c.sh("%s", applying(object("Tenant", "old", "")+object("Cell", "old", managed("storage: {size: 2Gi}"))))
+		c.sh("%s", applying(object("Tenant", "old", "")+object("Tenant", "copy", "source: {tenant: a}")+object("Cell", "old", managed("storage: {size: 2Gi}"))))
 		for _, bad := range [][4]string{
 			{"Tenant", "new", "cell: a, cellSelector: {}", "not both"},
 			{"Tenant", "new", "limits: {leases: 0}", "above 0"},
@@ -114,7 +117,7 @@ func TestChart(t *testing.T) {
 			{"Tenant", "new", "credentials: {mountPath: /a --b}", "mountPath"},
 			{"Tenant", "new", "credentials: {secrets: [{name: a}]}", "either form or keys"},
 			{"Tenant", "new", "credentials: {secrets: [{name: a, form: K3S}]}", `"k3s"`},
-			{"Tenant", "old", "source: {tenant: a}", "immutable"},
+			{"Tenant", "copy", "source: null", "only after the copy is made"},
 			{"Tenant", "old", "kamaji: {}", "cannot be added"},
 			{"Cell", "new", "", "either managed or external"},
 			{"Cell", "a.b", external, "up to 40"},

@@ -12,7 +12,7 @@ import (
 // blocks returns the code of a page that is marked with this language.
 func blocks(page, language string) (code []string) {
 	text := string(must(os.ReadFile("../../../docs/" + page)))
-	for _, found := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(text, -1) {
+	for _, found := range regexp.MustCompile("(?ms)^ *```"+language+"\n(.*?)^ *```$").FindAllStringSubmatch(text, -1) {
 		code = append(code, found[1])
 	}
 	return code

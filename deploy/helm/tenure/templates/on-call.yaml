@@ -19,7 +19,9 @@ rules:
   {{- if eq $role "administrator" }}
   - {apiGroups: [tenure.dev], resources: [tenants], verbs: [patch]}
   {{- end }}
-  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [get, list, watch]}
+  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes, datastores], verbs: [get, list, watch]}
+  # A control plane's pods may be in any namespace.
+  - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
   # The events of a Cell are in the namespace default, and those of a Tenant in its own.
   - {apiGroups: [""], resources: [events], verbs: [list]}
 ---
@@ -27,7 +29,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: tenure-{{ $role }}, namespace: {{ $.Release.Namespace }}}
 rules:
-  - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch]}
   {{- /* A rule without names would reach the operator, whose account reads all Secrets. */}}
   {{- if $members }}
   - {apiGroups: [""], resources: [pods/log], resourceNames: {{ toJson $members }}, verbs: [get]}

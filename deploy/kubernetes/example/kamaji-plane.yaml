@@ -1,22 +1,14 @@
-# One customer's cluster, for `NAME=acme envsubst`: docs/start/kamaji.md.
-apiVersion: v1
-kind: Namespace
-metadata: {name: "$NAME"}
----
-apiVersion: tenure.dev/v1alpha1
-kind: Tenant
-metadata: {name: "$NAME", namespace: "$NAME"}
-spec:
-  saveSecrets: {}
-  kamaji: {dataStoreName: "$NAME"}
----
+# The second part of a customer's cluster. Apply it once the Tenant of kamaji-tenant.yaml is ready,
+# because Kamaji refuses a control plane whose DataStore is missing.
 apiVersion: kamaji.clastix.io/v1alpha1
 kind: TenantControlPlane
 metadata:
   name: "$NAME"
   namespace: "$NAME"
-  # Without this, a migration back to a former DataStore revives deleted objects.
-  annotations: {kamaji.clastix.io/cleanup-prior-migration: "true"}
+  annotations:
+    # Without this, a migration back to a former DataStore revives deleted objects.
+    kamaji.clastix.io/cleanup-prior-migration: "true"
+    argocd.argoproj.io/sync-wave: "1"
 spec:
   dataStore: "$NAME"
   dataStoreSchema: "$NAME"
