@@ -47,7 +47,7 @@ const LABELS_MAX: usize = 63;
 /// The format date-time of Kubernetes takes any character before the fraction of a second.
 const TIME_OF_DAY: &str = "[Tt][0-9:]{8}([.,][0-9]{1,9})?[-+Zz]";
 
-/// Server-side apply makes null of a `kamaji` that it has emptied, and a rule takes null for absent.
+/// Server-side apply makes null of an emptied `kamaji`, and a rule takes null for absent.
 const KAMAJI_STAYS: &str =
     "kamaji cannot be added or removed; if the manifest has kamaji: {}, write kamaji: {historySeconds: 300}";
 

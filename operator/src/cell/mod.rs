@@ -96,7 +96,7 @@ pub(crate) async fn reconcile(
             let in_force = &bootstrap::without_used(spec, &mut status);
             let cell = ManagedScope { operator: &operator, object: &object, spec: in_force, names };
             let advanced = managed::advance(cell, &mut status).await;
-            if advanced.is_ok() {
+            if advanced.is_ok() && !is_false(&status.conditions, FOUNDED) {
                 bootstrap::use_up(spec, &mut status);
             }
 
