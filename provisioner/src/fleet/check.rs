@@ -17,6 +17,7 @@ mod members;
 mod operated;
 mod patience;
 mod report;
+mod secrets;
 mod waits;
 
 use futures::future::join_all;
@@ -56,6 +57,7 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
     for report in &mut reports {
         let of_clients = [clients::findings(report, &evidence), addresses::findings(report).await].concat();
         report.diagnoses.extend(of_clients);
+        report.diagnoses.extend(secrets::finding(report));
         if let Some((_, error)) = unread.iter().find(|(cell, _)| *cell == report.name) {
             report.add("backup", format!("the store's folders cannot be read: {error}"), "backup status");
         }

@@ -37,6 +37,9 @@ pub const LEFT_LABEL: &str = "tenure.dev/plane-left";
 /// The last revision before Kamaji erased those keys.
 pub const ERASED_LABEL: &str = "tenure.dev/erased-after";
 
+/// Why the operator has not saved the Secrets that the tenant's `Tenant` names.
+pub const UNSAVED_LABEL: &str = "tenure.dev/secrets-unsaved";
+
 /// What Tenure reads from a label's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LabelType {
@@ -124,6 +127,7 @@ const LABELS: &[Label] = &[
     record(ANCHOR_LABEL, LabelOwner::Operator),
     record(LEFT_LABEL, LabelOwner::Operator),
     record(ERASED_LABEL, LabelOwner::Operator),
+    record(UNSAVED_LABEL, LabelOwner::Operator),
     record(OBJECT_NAMESPACE_LABEL, LabelOwner::Operator),
     record(OBJECT_NAME_LABEL, LabelOwner::Operator),
     record(OPERATOR_SUSPENSION_LABEL, LabelOwner::Operator),
