@@ -116,7 +116,7 @@ pub(super) async fn find(
         Ok(FirstData::Backup(past)) => past.facts.newest.labels.get(NAMESPACE_LABEL),
         Ok(FirstData::Empty) | Err(_) => None,
     };
-    let is_own = owner == object.namespace().as_ref();
+    let is_own = owner == object.namespace().as_ref() && !fleet.has_disowned(&found, owner).await?;
 
     match found {
         // The copy would be a way round the suspension.
@@ -159,6 +159,21 @@ impl SourceFleet {
             self.present = self.present.take().or(served);
         }
         Ok(())
+    }
+
+    /// Returns whether the source has lost this owner after a move. The backup of a former cell
+    /// has only the labels with which the source has left.
+    async fn has_disowned<E>(&self, found: &Result<FirstData, E>, owner: Option<&String>) -> Result<bool, Problem> {
+        let Ok(FirstData::Backup(past)) = found else { return Ok(false) };
+        if !past.facts.newest.has_left() {
+            return Ok(false);
+        }
+        if let Some(present) = &self.present {
+            return Ok(present.labels.get(NAMESPACE_LABEL) != owner);
+        }
+
+        let last = last_states(self.cells.clone(), past).await?;
+        Ok(last.iter().any(|state| !state.has_moved() && state.labels().get(NAMESPACE_LABEL) != owner))
     }
 
     /// Returns whether `tenurectl` has suspended the source, wherever that was last.
