@@ -33,6 +33,8 @@ pub(crate) struct PlaneSetup {
     pub(crate) schema: String,
     pub(crate) user: String,
     pub(crate) is_deleted: bool,
+    /// It is scaled to zero.
+    pub(crate) is_asleep: bool,
     /// The DataStores of its status and of its spec. They differ during a migration.
     pub(crate) store: String,
     pub(crate) wanted_store: String,
@@ -88,6 +90,7 @@ fn setup_in(plane: &DynamicObject, title: &str) -> PlaneSetup {
         schema: chosen_name(plane, "schema", "dataStoreSchema"),
         user: chosen_name(plane, "user", "dataStoreUsername"),
         is_deleted: plane.metadata.deletion_timestamp.is_some(),
+        is_asleep: plane.data["spec"]["controlPlane"]["deployment"]["replicas"] == 0,
         store: plane.data["status"]["storage"]["dataStoreName"].as_str().unwrap_or_default().to_string(),
         wanted_store: plane.data["spec"]["dataStore"].as_str().unwrap_or_default().to_string(),
         cleans_up: plane.annotations().get(CLEANUP_ANNOTATION).is_some_and(|value| is_true(value)),

@@ -58,7 +58,9 @@ reasons! {
         "A new Tenant waits for a backup's store. See [recovery](../operations/operator-recovery.md#the-objects-are-lost).";
     KamajiNotFound: PASSING => "Install Kamaji.";
     BackupFailing: PASSING => "Run `tenurectl backup status`. Only the condition `BackupCurrent` has this reason.";
-    SecretsUnsaved: PASSING => "Follow the message. Only a Tenant's condition `SecretsSaved` has this reason.";
+    SecretsUnsaved: PASSING =>
+        "Follow the message of the Tenant's condition `SecretsSaved`. Only that condition and the metric have this \
+         reason.";
     MembersDiffer: PASSING =>
         "See [members that differ](../operations/members-differ.md). Only the condition `MembersAgree` has this reason.";
     ClientsRefused, ClientsLost, CertificateEnds, ConnectionsUsedUp: PASSING =>
@@ -83,6 +85,9 @@ reasons! {
     Erased: STALLED =>
         "Kamaji has deleted the tenant's control plane. \
          [Bring it back](../start/kamaji.md#bring-a-deleted-cluster-back), or begin empty.";
+    SecretsDiffer: STALLED =>
+        "The namespace has other Secrets than the tenant has saved. \
+         [Choose between them](../operations/saved-secrets.md#a-secret-differs-from-the-saved-one).";
     Suspended: STALLED => "Only the platform can end [this suspension](#suspend-a-tenant).";
     Stopped: STALLED => "The tenant has met a bug of Tenure. [Bring it back](../operations/stopped-tenant.md).";
     ForeignMember: STALLED =>

@@ -1158,8 +1158,8 @@ spec:
                     properties:
                       action:
                         description: |-
-                          Restore: the keys and the saved Secrets return as they were just before. BeginEmpty: what is
-                          left of the keys is deleted.
+                          Restore: the keys and the saved Secrets return as they were just before. BeginEmpty: the
+                          tenant is deleted, and the Tenant gets a new one with another status.nameInCell.
                         enum:
                         - Restore
                         - BeginEmpty
@@ -1446,6 +1446,47 @@ spec:
                   type: string
                 nullable: true
                 type: array
+              formerSecrets:
+                description: Earlier contents of those Secrets that the tenant keeps, the oldest first.
+                items:
+                  properties:
+                    cause:
+                      description: |-
+                        Replaced: a Secret was created anew with other content. Rotated: a Secret was changed.
+                        Unreadable: the operator could not open what was saved.
+                      enum:
+                      - Replaced
+                      - Rotated
+                      - Unreadable
+                      type: string
+                    id:
+                      description: The Tenant's annotation tenure.dev/secrets=restore-ID brings these Secrets back.
+                      type: string
+                    time:
+                      description: When other content was saved in their place.
+                      format: date-time
+                      type: string
+                  required:
+                  - cause
+                  - id
+                  - time
+                  type: object
+                nullable: true
+                type: array
+              formerTenant:
+                description: The tenant that BeginEmpty has given up, until it is deleted.
+                nullable: true
+                properties:
+                  cell:
+                    description: The Cell that has it.
+                    type: string
+                  nameInCell:
+                    description: Its name for tenurectl.
+                    type: string
+                required:
+                - cell
+                - nameInCell
+                type: object
               forwardingHash:
                 description: |-
                   A hash of the address and the CAs that those were given last, and one of the members and

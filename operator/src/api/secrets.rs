@@ -1,13 +1,18 @@
-//! The field `credentials.secrets` of a `Tenant`: the same certificate, as a host of control planes
-//! wants it.
+//! What a `Tenant` says of Secrets. `credentials.secrets` has the same certificate, as a host of
+//! control planes wants it. An annotation chooses among the contents of saved Secrets.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use kube::KubeSchema;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::{KubeSchema, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::schema::OBJECT_NAME;
+
+/// Annotation with a [`SecretsChoice`].
+pub(crate) const SECRETS_ANNOTATION: &str = "tenure.dev/secrets";
 
 #[derive(Clone, Debug, Deserialize, KubeSchema, Serialize)]
 #[x_kube(validation = Rule::new("has(self.form) != has(self.keys)").message("set either form or keys"))]
@@ -62,6 +67,52 @@ impl WantedSecret {
             ["apiserver-etcd-client", "etcd"].map(|purpose| format!("{}-{purpose}", self.name)).into()
         } else {
             vec![self.name.clone()]
+        }
+    }
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub(crate) struct FormerSecrets {
+    /// The Tenant's annotation tenure.dev/secrets=restore-ID brings these Secrets back.
+    pub(crate) id: String,
+    /// Replaced: a Secret was created anew with other content. Rotated: a Secret was changed.
+    /// Unreadable: the operator could not open what was saved.
+    pub(crate) cause: FormerCause,
+    /// When other content was saved in their place.
+    pub(crate) time: Time,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub(crate) enum FormerCause {
+    Replaced,
+    Rotated,
+    Unreadable,
+}
+
+/// A person's word on the saved Secrets of one id.
+#[derive(Debug, PartialEq)]
+pub(crate) enum SecretsChoice {
+    /// They replace those of the namespace.
+    Restore(String),
+    /// Those of the namespace are saved in their place.
+    Accept(String),
+}
+
+impl SecretsChoice {
+    pub(crate) fn of(object: &impl ResourceExt) -> Option<Self> {
+        match object.annotations().get(SECRETS_ANNOTATION)?.split_once('-')? {
+            ("restore", id) => Some(SecretsChoice::Restore(id.to_string())),
+            ("accept", id) => Some(SecretsChoice::Accept(id.to_string())),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for SecretsChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SecretsChoice::Restore(id) => write!(f, "restore-{id}"),
+            SecretsChoice::Accept(id) => write!(f, "accept-{id}"),
         }
     }
 }

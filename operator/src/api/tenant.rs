@@ -11,7 +11,7 @@ use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::amount::{Amount, limits_schema};
 use super::schema::{OBJECT_NAME, immutable, number, short_hash};
-use super::secrets::WantedSecret;
+use super::secrets::{FormerSecrets, WantedSecret};
 
 /// Label in the cell: the namespace whose objects may copy the tenant.
 pub(crate) const NAMESPACE_LABEL: &str = tenure_provisioner::fleet::hosted::OBJECT_NAMESPACE_LABEL;
@@ -207,8 +207,8 @@ pub(crate) struct KamajiOffer {
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub(crate) struct AfterErasure {
-    /// Restore: the keys and the saved Secrets return as they were just before. BeginEmpty: what is
-    /// left of the keys is deleted.
+    /// Restore: the keys and the saved Secrets return as they were just before. BeginEmpty: the
+    /// tenant is deleted, and the Tenant gets a new one with another status.nameInCell.
     pub(crate) action: ErasureAction,
     /// The erasure that is meant, as the condition Ready names it. A later one needs a new choice.
     pub(crate) revision: i64,
@@ -235,12 +235,16 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) cell: Option<String>,
     /// The tenant's name for tenurectl and in metrics. It is set once the tenant exists.
     pub(crate) name_in_cell: Option<String>,
+    /// The tenant that BeginEmpty has given up, until it is deleted.
+    pub(crate) former_tenant: Option<FormerTenant>,
     /// The Secret with the credentials.
     pub(crate) secret_name: Option<String>,
     /// The Secrets of credentials.secrets.
     pub(crate) further_secret_names: Option<Vec<String>>,
     /// The Secrets that are sealed inside the tenant.
     pub(crate) saved_secrets: Option<Vec<String>>,
+    /// Earlier contents of those Secrets that the tenant keeps, the oldest first.
+    pub(crate) former_secrets: Option<Vec<FormerSecrets>>,
     /// When the certificate in the Secret is replaced.
     pub(crate) renewal_time: Option<Time>,
     /// Kamaji's DataStore.
@@ -289,6 +293,15 @@ pub(crate) enum Suspender {
     Spec,
     Namespace,
     Administrator,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FormerTenant {
+    /// Its name for tenurectl.
+    pub(crate) name_in_cell: String,
+    /// The Cell that has it.
+    pub(crate) cell: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]

@@ -20,6 +20,7 @@ mod clients;
 mod credentials;
 mod data_store;
 mod forms;
+mod fresh_start;
 mod kamaji;
 #[cfg(test)]
 mod model;
@@ -37,6 +38,7 @@ mod stored_keys;
 mod survey;
 mod suspension;
 mod upkeep;
+mod vault;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,8 +67,8 @@ const STEPS_MAX: usize = 100;
 
 /// What a reconcile has reached.
 enum Reconciled {
-    /// The tenant serves, perhaps while something is under way.
-    Served(Option<Problem>),
+    /// The tenant serves, perhaps while something is under way, or while Secrets are not saved.
+    Served { pending: Option<Problem>, unsaved: Option<Problem> },
     /// The object may go.
     Released,
 }
@@ -125,14 +127,14 @@ pub(crate) async fn reconcile(
     scope.status.source = scope.object.noted_source();
 
     let outcome = if is_deleted { end(scope).await } else { advance(scope, None).await };
-    let (ready, pending) = match outcome {
+    let (ready, pending, unsaved) = match outcome {
         Ok(Reconciled::Released) => {
             set_finalizer(&objects, &mut scope.object, false).await?;
             operator.reservations.release(&scope.object);
             return Ok(Duration::MAX);
         }
-        Ok(Reconciled::Served(pending)) => (Ok(()), pending),
-        Err(problem) => (Err(problem), None),
+        Ok(Reconciled::Served { pending, unsaved }) => (Ok(()), pending, unsaved),
+        Err(problem) => (Err(problem), None, None),
     };
 
     let state = format!("{:?}", scope.object.spec.state);
@@ -141,7 +143,9 @@ pub(crate) async fn reconcile(
     operator.conclude(&scope.object, conditions, ready.as_ref().map(|()| state.as_str()), pending.as_ref()).await;
     scope.save().await?;
 
-    match (scope.status.operation.as_ref().filter(|job| job.phase != FAILED), ready, pending) {
+    // Only the metric counts these, because a host may wait for the Tenant before it makes them.
+    let unsaved = unsaved.map(|problem| Problem::new(Reason::SecretsUnsaved, problem.message));
+    match (scope.status.operation.as_ref().filter(|job| job.phase != FAILED), ready, pending.or(unsaved)) {
         // A job says when it begins.
         (Some(job), ..) if job.phase == QUEUED => Ok(Duration::MAX),
         (Some(_), ..) => Ok(PROGRESS_PERIOD),
@@ -249,10 +253,11 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
                 if pending.as_ref().is_none_or(|problem| problem.reason != Reason::Outdated) {
                     drop(turn);
                     let annotated = scope.annotate().await;
-                    upkeep::keep_up(scope, &survey).await.and(annotated)?;
+                    let unsaved = upkeep::keep_up(scope, &survey).await?;
+                    annotated?;
                     return match pending {
                         Some(problem) if is_blocked => Err(problem),
-                        pending => Ok(Reconciled::Served(pending)),
+                        pending => Ok(Reconciled::Served { pending, unsaved }),
                     };
                 }
             }
@@ -262,6 +267,10 @@ async fn advance(scope: &mut TenantScope<'_>, deletion: Option<DeletionPolicy>) 
             }
             TenantStep::Release => {
                 operator.jobs.stop(&scope.object);
+                // Nobody could save the Secrets of a kept tenant.
+                if let Ok((mut link, Some(tenant))) = survey.answer(&scope.home()) {
+                    saved_secrets::unmark(&mut link, &tenant).await;
+                }
                 return scope.keep(&survey).await.map(|()| Reconciled::Released);
             }
             TenantStep::Refuse(problem) if deletion.is_some() => return Err(or_keep(problem)),

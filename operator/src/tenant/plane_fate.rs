@@ -11,16 +11,16 @@ use kube::ResourceExt as _;
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::HISTORY_LABEL;
-use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, ERASED_LABEL, LEFT_LABEL, PLANE_LABEL};
+use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, ERASED_LABEL, IDLE_LABEL, LEFT_LABEL, PLANE_LABEL};
 use tenure_provisioner::output::shell_word;
 use tenure_provisioner::transfer::Silent;
 use tenure_provisioner::transfer::backup::Until;
 use tenure_provisioner::transfer::restore::procedure::{RestoreOptions, RestoreSource, restore};
 
-use super::plane_record::{PlaneRecord, identity_of, record_user, relabel, revision_of, users};
+use super::plane_record::{PlaneRecord, identity_of, mark, record_user, relabel, revision_of, users};
 use super::saved_secrets::{self, Replacing};
 use super::steps::TenantScope;
-use super::{source, stored_keys};
+use super::{fresh_start, source, stored_keys};
 use crate::api::tenant::{AfterErasure, ErasureAction};
 use crate::context::set_condition;
 use crate::link::CellLink;
@@ -50,12 +50,35 @@ pub(super) async fn follow(
     store: &str,
 ) -> Result<PlaneFate, Problem> {
     scope.status.conditions.retain(|condition| condition.type_ != PLANE_LEFT || tenant.labels.contains_key(LEFT_LABEL));
-    let Some(mut record) = PlaneRecord::of(&tenant.labels) else {
-        record_user(scope, link, tenant, store, None).await?;
-        return Ok(PlaneFate::Usual);
+    let (fate, is_asleep) = match PlaneRecord::of(&tenant.labels) {
+        Some(record) => {
+            let namesake = setup_of(scope.operator, &record.title).await?;
+            let is_asleep = namesake.as_ref().is_some_and(|plane| plane.is_asleep);
+            (follow_recorded(scope, link, tenant, store, record, namesake).await?, is_asleep)
+        }
+        None => {
+            record_user(scope, link, tenant, store, None).await?;
+            (PlaneFate::Usual, false)
+        }
     };
 
-    let namesake = setup_of(scope.operator, &record.title).await?;
+    // Nobody is meant to connect then. The label outlives the Tenant of a customer who has left.
+    if !scope.object.spec.labels.contains_key(IDLE_LABEL) {
+        let is_idle = is_asleep || !matches!(fate, PlaneFate::Usual);
+        mark(link, tenant, IDLE_LABEL, is_idle.then_some("true")).await;
+    }
+    Ok(fate)
+}
+
+/// `namesake` is the plane that has the recorded plane's name now.
+async fn follow_recorded(
+    scope: &mut TenantScope<'_>,
+    link: &mut CellLink,
+    tenant: &api::Tenant,
+    store: &str,
+    mut record: PlaneRecord,
+    namesake: Option<PlaneSetup>,
+) -> Result<PlaneFate, Problem> {
     let plane = namesake.as_ref().filter(|plane| plane.uid == record.uid);
     let is_alive = plane.is_some_and(|plane| !plane.is_deleted);
     let has_left = tenant.labels.contains_key(LEFT_LABEL);
@@ -174,11 +197,14 @@ async fn return_identity(
     tenant: &api::Tenant,
     record: &PlaneRecord,
 ) -> Result<(), Problem> {
-    saved_secrets::put_back(scope, link, tenant, Replacing::OfPlanes).await?;
+    let agreed = match saved_secrets::put_back(scope, link, tenant, Replacing::OfPlanes).await {
+        Err(problem) if problem.reason != Reason::SecretsDiffer => return Err(problem),
+        agreed => agreed,
+    };
 
     let identity = identity_of(scope.operator, &record.title).await?;
     if identity.is_some() && identity == record.identity {
-        return Ok(());
+        return agreed;
     }
 
     let (_, plane) = record.title.split_once('/').unwrap_or_default();
@@ -206,7 +232,7 @@ async fn is_a_user_deleted(scope: &TenantScope<'_>) -> Result<bool, Problem> {
 }
 
 async fn after_erasure(
-    scope: &TenantScope<'_>,
+    scope: &mut TenantScope<'_>,
     link: &mut CellLink,
     tenant: &api::Tenant,
     record: &PlaneRecord,
@@ -222,22 +248,27 @@ async fn after_erasure(
         note_erasure(scope, link, tenant, record, revision).await?;
     }
 
+    let number = number_of(tenant, record, revision);
     let choice = scope.object.spec.kamaji.as_ref().and_then(|offer| offer.after_erasure.as_ref());
-    let choice = choice.filter(|choice| choice.revision == number_of(record, revision));
+    let choice = choice.filter(|choice| choice.revision == number);
     let may_act = !is_deleting && scope.object.metadata.deletion_timestamp.is_none();
     let done = match choice.map(|choice| choice.action) {
         Some(ErasureAction::Restore) if may_act && revision != UNKNOWN_REVISION => go_back(scope, link, revision).await,
-        Some(ErasureAction::BeginEmpty) if may_act => begin_empty(scope, link, tenant, record).await,
-        Some(_) | None => Err(Problem::new(Reason::Erased, question(scope, link, record, revision, found.err()))),
+        Some(ErasureAction::BeginEmpty) if may_act => fresh_start::begin(scope, link, tenant, number).await,
+        Some(_) | None => {
+            Err(Problem::new(Reason::Erased, question(scope, link, tenant, record, revision, found.err())))
+        }
     };
 
     let problem = done.err().unwrap_or_else(|| Problem::new(Reason::Outdated, "the tenant's keys have changed"));
     Ok(PlaneFate::Erased { problem, is_deleting })
 }
 
-/// Returns the number by which a choice names this erasure and no later one.
-fn number_of(record: &PlaneRecord, revision: i64) -> i64 {
-    if revision == UNKNOWN_REVISION { record.since } else { revision }
+/// Returns the number by which a choice names this erasure and no later one. The revisions of a
+/// successor begin anew, while the choice that made it may still be in Git.
+fn number_of(tenant: &api::Tenant, record: &PlaneRecord, revision: i64) -> i64 {
+    let base = if fresh_start::is_successor(&tenant.name) { tenant.created_at_ms } else { 0 };
+    base + if revision == UNKNOWN_REVISION { record.since } else { revision }
 }
 
 /// Records the last revision before the erasure. It also ends the compaction, because a member of
@@ -305,25 +336,11 @@ async fn go_back(scope: &TenantScope<'_>, link: &CellLink, revision: i64) -> Res
     Ok(())
 }
 
-async fn begin_empty(
-    scope: &TenantScope<'_>,
-    link: &mut CellLink,
-    tenant: &api::Tenant,
-    record: &PlaneRecord,
-) -> Result<(), Problem> {
-    stored_keys::delete_prefix(link, tenant, &format!("/{}/", record.schema)).await?;
-    // With the old CA, the old nodes would trust an empty plane, and stop their pods.
-    stored_keys::delete_prefix(link, tenant, saved_secrets::RECORD_KEY).await?;
-    relabel(link, tenant, &[], &[PLANE_LABEL, ANCHOR_LABEL, ERASED_LABEL]).await?;
-
-    scope.event("BegunEmpty", &format!("deleted what was left of {}", record.title)).await;
-    Ok(())
-}
-
 /// Returns what has happened, and the command for each way on. `failure` is that of the search.
 fn question(
     scope: &TenantScope<'_>,
     link: &CellLink,
+    tenant: &api::Tenant,
     record: &PlaneRecord,
     revision: i64,
     failure: Option<Problem>,
@@ -331,7 +348,7 @@ fn question(
     let namespace = scope.object.namespace().unwrap_or_default();
     let name = scope.object.name_any();
     let choose = |action: ErasureAction| {
-        let choice = AfterErasure { action, revision: number_of(record, revision) };
+        let choice = AfterErasure { action, revision: number_of(tenant, record, revision) };
         let patch = json!({ "spec": { "kamaji": { "afterErasure": choice } } }).to_string();
         format!("kubectl -n {namespace} patch tenants.tenure.dev {name} --type=merge -p {}", shell_word(&patch))
     };
@@ -356,7 +373,7 @@ fn question(
     };
     format!(
         "Kamaji has erased the keys of {}, so no control plane gets in. {way_back}; to \
-         begin empty, run {}",
+         delete the tenant and begin empty with a new one, run {}",
         record.title,
         choose(ErasureAction::BeginEmpty)
     )

@@ -30,6 +30,10 @@ const WITNESS_SUFFIX: &str = "/namespaces/kube-system";
 /// Stands for an identity in a label, until the plane has all its Secrets.
 const NO_IDENTITY: &str = "-";
 
+/// A tenant with more labels gets no [`mark`]. It has room for 64, and the records of its plane and
+/// of a suspension matter more.
+const MARKED_LABELS_MAX: usize = 58;
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PlaneRecord {
     pub(super) title: String,
@@ -77,6 +81,14 @@ impl PlaneRecord {
     pub(super) async fn is_intact(&self, link: &mut CellLink, tenant: &api::Tenant) -> Result<bool, Problem> {
         let birth = birth_of(link, tenant, &self.schema).await?;
         Ok(birth.is_some() && birth == self.birth)
+    }
+}
+
+/// Returns whether a tenant has lost the keys of its plane, also if no operator has seen that yet.
+pub(super) async fn has_lost_witness(link: &mut CellLink, tenant: &api::Tenant) -> Result<bool, Problem> {
+    match PlaneRecord::of(&tenant.labels) {
+        Some(record) if record.birth.is_some() => Ok(!record.is_intact(link, tenant).await?),
+        Some(_) | None => Ok(false),
     }
 }
 
@@ -173,6 +185,20 @@ pub(super) async fn relabel(
         ..Default::default()
     };
     Ok(link.client.update_tenant(request).await.map(drop)?)
+}
+
+/// Sets or removes a label that only informs `check` and the alerts. A failure holds nothing up,
+/// because the next reconcile tries again.
+pub(super) async fn mark(link: &mut CellLink, tenant: &api::Tenant, label: &str, value: Option<&str>) {
+    let marked = match (tenant.labels.get(label), value) {
+        (present, _) if present.map(String::as_str) == value => return,
+        (None, Some(_)) if tenant.labels.len() > MARKED_LABELS_MAX => return,
+        (_, Some(value)) => relabel(link, tenant, &[(label, value.to_string())], &[]).await,
+        (_, None) => relabel(link, tenant, &[], &[label]).await,
+    };
+    if let Err(Problem { message, .. }) = marked {
+        tracing::warn!(tenant = tenant.name, label, message, "change a label");
+    }
 }
 
 #[cfg(test)]

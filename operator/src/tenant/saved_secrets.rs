@@ -1,25 +1,26 @@
-//! A control plane's own Secrets, sealed in one key of its tenant (docs/design/operator.md, "Saved
+//! A control plane's own Secrets, saved inside its tenant (`vault`; docs/design/operator.md, "Saved
 //! Secrets").
 //!
 //! What must hold:
 //!
 //! - Only Secrets of the Tenant's namespace are saved, and only that namespace gets them back.
 //! - A Secret that is gone stays saved, because its deletion may be the accident.
-//! - What cannot be opened is never overwritten.
+//! - A Tenant that meets saved Secrets for the first time goes on with others only by a person's
+//!   choice, because a host makes a new CA when its own is missing.
+//! - A choice names one record, so it acts once although it stays in Git.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use kube::api::PostParams;
-use serde::{Deserialize, Serialize};
+use kube::runtime::events::EventType;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::sealed::SealingKeys;
+use tenure_provisioner::fleet::labels::UNSAVED_LABEL;
+use tenure_provisioner::fleet::sealed::{SealError, SealingKeys};
 
-use super::plane_record::PlaneRecord;
+use super::plane_record::{PlaneRecord, mark};
 use super::steps::TenantScope;
-use super::stored_keys;
+use super::vault::{self, Change, Record, SavedSecret, SavedSecrets, Vault};
+use crate::api::secrets::{FormerCause, FormerSecrets, SECRETS_ANNOTATION, SecretsChoice};
 use crate::context::set_condition;
 use crate::keyring::{self, KEPT_SEALING_KEYS};
 use crate::link::CellLink;
@@ -33,30 +34,6 @@ const SECRETS_SAVED: &str = "SecretsSaved";
 /// The Secret in the operator's namespace whose entry `key` seals.
 const KEY_SECRET: &str = "tenure-sealing-key";
 
-/// The tenant's key. It is below no prefix of a kube-apiserver.
-pub(super) const RECORD_KEY: &str = "/tenure.dev/sealed-secrets";
-
-/// That is half of the largest request which etcd takes by default.
-const RECORD_BYTES_MAX: usize = 768 << 10;
-
-/// Annotations are left out, because those of a token make Kubernetes fill the Secret.
-#[derive(Clone, Deserialize, PartialEq, Serialize)]
-struct SavedSecret {
-    #[serde(rename = "type")]
-    type_: Option<String>,
-    labels: BTreeMap<String, String>,
-    data: BTreeMap<String, ByteString>,
-}
-
-/// By their names.
-type SavedSecrets = BTreeMap<String, SavedSecret>;
-
-/// The tenant's key as it was read, and what it holds.
-struct Record {
-    stored: api::ReadKeyResponse,
-    secrets: SavedSecrets,
-}
-
 /// Which Secrets in the namespace give way to the saved ones.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Replacing {
@@ -65,7 +42,15 @@ pub(super) enum Replacing {
     OfPlanes,
 }
 
-/// Creates the saved Secrets that the namespace lacks.
+/// What a look at the Secrets has found.
+enum Saving {
+    /// All are saved. The text says what else the tenant has.
+    Done(String),
+    /// No Secret is asked for so far.
+    NothingYet,
+}
+
+/// Creates the saved Secrets that the namespace lacks. Fails if the namespace has others.
 pub(super) async fn put_back(
     scope: &mut TenantScope<'_>,
     link: &mut CellLink,
@@ -75,51 +60,158 @@ pub(super) async fn put_back(
     if scope.object.spec.save_secrets.is_none() {
         return Ok(());
     }
-
-    let stored = stored_keys::read(link, tenant, RECORD_KEY).await?;
-    let saved =
-        if stored.revision > 0 { open(scope, &keys(scope).await?, stored)?.secrets } else { SavedSecrets::new() };
-
-    let secrets = scope.operator.api_beside::<Secret>(&scope.object);
-    for (name, secret) in &saved {
-        if let Some(present) = secrets.get_opt(name).await? {
-            let is_of_plane = present.owner_references().iter().any(|owner| owner.kind == PLANE_KIND);
-            if replacing == Replacing::Nothing || !is_of_plane {
-                continue;
-            }
-            delete(&secrets, &present).await?;
-        }
-        secrets.create(&PostParams::default(), &secret.to_object(name)).await?;
-        scope.event("SecretRestored", &format!("created the Secret {name} as it was saved")).await;
+    if !vault::has_record(link, tenant).await? {
+        scope.status.saved_secrets = Some(Vec::new());
+        return Ok(());
     }
 
-    scope.status.saved_secrets = Some(saved.into_keys().collect());
+    let vault = &mut Vault { link, tenant, keys: keys(scope).await?, place: place_of(scope) };
+    restore_chosen(scope, vault).await?;
+    let record = vault.read().await?;
+    let saved = match &record.secrets {
+        Ok(saved) => saved,
+        Err(_) if is_given_up(scope, &record) => &SavedSecrets::new(),
+        Err(error) => return Err(unreadable(scope, &record, error)),
+    };
+
+    let secrets = scope.operator.api_beside::<Secret>(&scope.object);
+    let mut differing = Vec::new();
+    for (name, secret) in saved {
+        match secrets.get_opt(name).await? {
+            Some(present) if replacing == Replacing::Nothing || !is_of_plane(&present) => {
+                if !secret.is_content_of(&present) {
+                    differing.push(name.clone());
+                }
+            }
+            present => _ = create(scope, name, secret, present).await?,
+        }
+    }
+    if !differing.is_empty() && !is_given_up(scope, &record) {
+        return Err(question(scope, &record, &differing));
+    }
+
+    scope.status.saved_secrets = Some(saved.keys().cloned().collect());
     Ok(())
 }
 
-/// Saves the Secrets if they have changed, and sets the condition.
-pub(super) async fn save(scope: &mut TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) {
-    let saved = match &scope.object.spec.save_secrets {
+fn is_of_plane(secret: &Secret) -> bool {
+    secret.owner_references().iter().any(|owner| owner.kind == PLANE_KIND)
+}
+
+/// Creates a Secret as it was saved, in place of the present one.
+async fn create(
+    scope: &TenantScope<'_>,
+    name: &str,
+    saved: &SavedSecret,
+    present: Option<Secret>,
+) -> Result<Secret, Problem> {
+    let secrets = scope.operator.api_beside::<Secret>(&scope.object);
+    if let Some(present) = present {
+        delete(&secrets, &present).await?;
+    }
+    let created = secrets.create(&PostParams::default(), &saved.to_object(name)).await?;
+
+    scope.event("SecretRestored", &format!("created the Secret {name} as it was saved")).await;
+    Ok(created)
+}
+
+/// Gives the namespace the Secrets of the record that a person has chosen, if the tenant has that.
+async fn restore_chosen(scope: &TenantScope<'_>, vault: &mut Vault<'_>) -> Result<(), Problem> {
+    let Some(SecretsChoice::Restore(id)) = SecretsChoice::of(&scope.object) else { return Ok(()) };
+    let record = vault.read().await?;
+    let Ok(saved) = &record.secrets else { return Ok(()) };
+    let chosen = if record.id() == id {
+        saved.clone()
+    } else if let Some(former) = vault.read_former(&id).await? {
+        former.secrets.map_err(|error| unreadable_former(scope, &id, &error))?
+    } else {
+        return Ok(());
+    };
+
+    // What is about to be replaced is saved first, so that the choice can be taken back.
+    let secrets = scope.operator.api_beside::<Secret>(&scope.object);
+    let mut wanted = saved.clone();
+    let mut replaced = Vec::new();
+    for (name, secret) in &chosen {
+        let present = secrets.get_opt(name).await?;
+        if let Some(present) = &present {
+            wanted.insert(name.clone(), SavedSecret::of(present.clone()));
+        }
+        if present.as_ref().is_none_or(|present| !secret.is_content_of(present)) {
+            replaced.push((name, secret, present));
+        }
+    }
+    if replaced.iter().any(|(.., present)| present.is_some()) {
+        vault.update(&record, &wanted).await?;
+    }
+
+    for (name, secret, present) in replaced {
+        wanted.insert(name.clone(), SavedSecret::of(create(scope, name, secret, present).await?));
+    }
+
+    // Afterwards no record has the id, so the choice is spent.
+    let record = vault.read().await?;
+    vault.write(&record, &wanted).await?;
+    vault.forget(&id).await
+}
+
+/// Returns whether a person has chosen the namespace's Secrets in place of this record.
+fn is_given_up(scope: &TenantScope<'_>, record: &Record) -> bool {
+    SecretsChoice::of(&scope.object) == Some(SecretsChoice::Accept(record.id()))
+}
+
+/// Saves the Secrets if they have changed, and reports the result. Returns why some are not saved.
+pub(super) async fn save(scope: &mut TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) -> Option<Problem> {
+    let saving = match &scope.object.spec.save_secrets {
         Some(wanted) => {
             let names = wanted.names.clone();
             save_wanted(scope, link, tenant, names).await
         }
         None => {
             scope.status.saved_secrets = None;
+            scope.status.former_secrets = None;
             let message = "a backup of the tenant lacks the control plane's CA and its key for tokens. \
                            Without those no node or kubeconfig reaches a restored cluster: set spec.saveSecrets, or \
                            back them up yourself";
             let conditions = &mut scope.status.conditions;
             set_condition(&scope.object, conditions, (SECRETS_SAVED, false), "NotWanted", message);
-            return;
+            unmark(link, tenant).await;
+            return None;
         }
     };
 
-    if saved.as_ref().is_err_and(|problem| problem.reason == Reason::Outdated) {
-        return;
-    }
-    let outcome = saved.as_ref().map(|()| ("Sealed", "the tenant has the Secrets of status.savedSecrets"));
+    let nothing = "there is nothing to save before a control plane of Kamaji or a name in the spec";
+    let nothing = Problem::new(Reason::SecretsUnsaved, nothing);
+    let outcome = match &saving {
+        Ok(Saving::Done(message)) => Ok(("Sealed", message.as_str())),
+        Ok(Saving::NothingYet) => Err(&nothing),
+        Err(problem) if problem.reason == Reason::Outdated => return None,
+        Err(problem) => {
+            report_unsaved(scope, link, tenant, problem).await;
+            return Some(problem.clone());
+        }
+    };
     scope.operator.announce(&scope.object, &mut scope.status.conditions, SECRETS_SAVED, outcome).await;
+    unmark(link, tenant).await;
+    None
+}
+
+/// Sets the condition, and the label by which `tenurectl check` learns of the problem.
+pub(super) async fn report_unsaved(
+    scope: &mut TenantScope<'_>,
+    link: &mut CellLink,
+    tenant: &api::Tenant,
+    problem: &Problem,
+) {
+    if problem.reason != Reason::Outdated {
+        scope.operator.announce(&scope.object, &mut scope.status.conditions, SECRETS_SAVED, Err(problem)).await;
+        mark(link, tenant, UNSAVED_LABEL, Some(problem.reason.as_str())).await;
+    }
+}
+
+/// Takes that label back.
+pub(super) async fn unmark(link: &mut CellLink, tenant: &api::Tenant) {
+    mark(link, tenant, UNSAVED_LABEL, None).await;
 }
 
 async fn save_wanted(
@@ -127,48 +219,150 @@ async fn save_wanted(
     link: &mut CellLink,
     tenant: &api::Tenant,
     mut names: Vec<String>,
-) -> Result<(), Problem> {
+) -> Result<Saving, Problem> {
     // The field was added to a Tenant that has adopted saved Secrets.
     if scope.status.saved_secrets.is_none() {
         put_back(scope, link, tenant, Replacing::Nothing).await?;
     }
 
-    let unsaved = |why: String| Problem::new(Reason::SecretsUnsaved, why);
-    let keys = keys(scope).await?;
-    let stored = stored_keys::read(link, tenant, RECORD_KEY).await?;
-    let record = open(scope, &keys, stored)?;
+    let vault = &mut Vault { link, tenant, keys: keys(scope).await?, place: place_of(scope) };
+    restore_chosen(scope, vault).await?;
+    let record = vault.read().await?;
+    let mut wanted = match &record.secrets {
+        Ok(saved) => saved.clone(),
+        Err(error) => in_place_of_unreadable(scope, &record, error).await?,
+    };
 
     names.extend(names_of_planes(scope, tenant).await?);
     let secrets = scope.operator.api_beside::<Secret>(&scope.object);
-    let mut wanted = record.secrets.clone();
+    let mut deleted = Vec::new();
     let mut missing = Vec::new();
     for name in names {
         match secrets.get_opt(&name).await? {
             Some(secret) => _ = wanted.insert(name, SavedSecret::of(secret)),
-            None if wanted.contains_key(&name) => {}
+            None if wanted.contains_key(&name) => deleted.push(name),
             None => missing.push(name),
         }
     }
 
-    let has_old_key = record.stored.revision > 0 && !keys.is_current(&record.stored.value);
-    if wanted != record.secrets || has_old_key {
-        let plain = serde_json::json!(wanted).to_string();
-        if plain.len() > RECORD_BYTES_MAX {
-            return Err(unsaved(format!("the Secrets have more than {} KiB: name fewer", RECORD_BYTES_MAX >> 10)));
-        }
-        let sealed = keys.seal(&place_of(scope), plain.as_bytes());
-        stored_keys::replace(link, &tenant.name, RECORD_KEY, &record.stored, sealed).await?;
+    if let Some(change) = vault.update(&record, &wanted).await? {
+        announce(scope, &record, change).await;
+    }
+    let formers = vault.formers().await?;
+    scope.status.former_secrets = if formers.is_empty() { None } else { Some(formers.clone()) };
+    scope.status.saved_secrets = Some(wanted.keys().cloned().collect());
+
+    if !missing.is_empty() {
+        let message = format!("this namespace has no Secret {}", missing.join(", "));
+        return Err(Problem::new(Reason::SecretsUnsaved, message));
+    }
+    if wanted.is_empty() {
+        return Ok(Saving::NothingYet);
+    }
+    if deleted.is_empty() {
+        return Ok(Saving::Done(with_formers(scope, &formers)));
     }
 
-    let is_empty = wanted.is_empty();
-    scope.status.saved_secrets = Some(wanted.into_keys().collect());
-    if !missing.is_empty() {
-        return Err(unsaved(format!("this namespace has no Secret {}", missing.join(", "))));
+    let restore = command(scope, SecretsChoice::Restore(vault.read().await?.id()));
+    let deleted = deleted.join(", ");
+    Ok(Saving::Done(format!(
+        "the Secret {deleted:.200} is deleted, and stays saved: to create it again, run {restore}"
+    )))
+}
+
+/// Returns the namespace's Secrets of the names that were saved. After a lost key they take the
+/// record's place without a person, if none is missing.
+async fn in_place_of_unreadable(
+    scope: &TenantScope<'_>,
+    record: &Record,
+    error: &SealError,
+) -> Result<SavedSecrets, Problem> {
+    let secrets = scope.operator.api_beside::<Secret>(&scope.object);
+    let names = scope.status.saved_secrets.clone().unwrap_or_default();
+    let mut present = SavedSecrets::new();
+    for name in &names {
+        if let Some(secret) = secrets.get_opt(name).await? {
+            present.insert(name.clone(), SavedSecret::of(secret));
+        }
     }
-    if is_empty {
-        return Err(unsaved("there is nothing to save before a control plane of Kamaji or a name in the spec".into()));
-    }
-    Ok(())
+
+    let is_only_key_lost = *error == SealError::OtherKey && present.len() == names.len();
+    if is_only_key_lost || is_given_up(scope, record) { Ok(present) } else { Err(unreadable(scope, record, error)) }
+}
+
+/// Writes the event for a record that has become a former one.
+async fn announce(scope: &TenantScope<'_>, old: &Record, Change { cause, names }: Change) {
+    let names = names.join(", ");
+    let restore = command(scope, SecretsChoice::Restore(old.id()));
+    let (severity, reason, message) = match cause {
+        FormerCause::Rotated => {
+            let message = format!("saved the new content of the Secret {names:.200}, and kept the former content");
+            (EventType::Normal, "SecretRotated", message)
+        }
+        FormerCause::Replaced => {
+            let message = format!(
+                "another Secret {names:.200} has replaced the saved one, so old nodes and kubeconfigs may not work. \
+                 The former content is kept: to bring it back, run {restore}"
+            );
+            (EventType::Warning, "SecretReplaced", message)
+        }
+        FormerCause::Unreadable => {
+            let message = "the saved Secrets could not be read, so those of the namespace are saved in their place. \
+                           The unreadable ones are kept, as status.formerSecrets shows";
+            (EventType::Warning, "SecretsSealedAgain", message.to_string())
+        }
+    };
+    scope.operator.event(&scope.object, severity, reason, &message).await;
+}
+
+/// Returns the message of a true condition. It tells of the last replacement, because an event
+/// expires.
+fn with_formers(scope: &TenantScope<'_>, formers: &[FormerSecrets]) -> String {
+    let saved = "the tenant has the Secrets of status.savedSecrets";
+    let Some(last) = formers.iter().rfind(|former| former.cause == FormerCause::Replaced) else { return saved.into() };
+
+    let restore = command(scope, SecretsChoice::Restore(last.id.clone()));
+    format!(
+        "{saved}. One was replaced at {}, and status.formerSecrets lists what is kept: to go back to before that \
+         replacement, run {restore}",
+        last.time.0
+    )
+}
+
+fn question(scope: &TenantScope<'_>, record: &Record, differing: &[String]) -> Problem {
+    let message = format!(
+        "the Secret {:.200} differs from the saved one, which the cluster's nodes trust. Either choice keeps both \
+         contents. To bring the saved one back, run {}; to go on with the namespace's, run {}",
+        differing.join(", "),
+        command(scope, SecretsChoice::Restore(record.id())),
+        command(scope, SecretsChoice::Accept(record.id()))
+    );
+    Problem::new(Reason::SecretsDiffer, message)
+}
+
+fn unreadable(scope: &TenantScope<'_>, record: &Record, error: &SealError) -> Problem {
+    let message = format!(
+        "the saved Secrets cannot be read, because {error}: add the former key as a further line to the Secret \
+         {}/{KEY_SECRET}. If that key is lost, go on with the namespace's Secrets: run {}",
+        scope.operator.namespace,
+        command(scope, SecretsChoice::Accept(record.id()))
+    );
+    Problem::new(Reason::SecretsUnreadable, message)
+}
+
+fn unreadable_former(scope: &TenantScope<'_>, id: &str, error: &SealError) -> Problem {
+    let message = format!(
+        "the former Secrets {id} cannot be read, because {error}: add the former key as a further line to the Secret \
+         {}/{KEY_SECRET}, or remove the Tenant's annotation {SECRETS_ANNOTATION}",
+        scope.operator.namespace
+    );
+    Problem::new(Reason::SecretsUnreadable, message)
+}
+
+fn command(scope: &TenantScope<'_>, choice: SecretsChoice) -> String {
+    let namespace = scope.object.namespace().unwrap_or_default();
+    let name = scope.object.name_any();
+    format!("kubectl -n {namespace} annotate --overwrite tenants.tenure.dev {name} {SECRETS_ANNOTATION}={choice}")
 }
 
 /// Returns the Secrets of the planes that use the tenant.
@@ -206,36 +400,4 @@ async fn keys(scope: &TenantScope<'_>) -> Result<SealingKeys, Problem> {
 
 fn place_of(scope: &TenantScope<'_>) -> String {
     format!("secrets of {}", scope.object.namespace().unwrap_or_default())
-}
-
-fn open(scope: &TenantScope<'_>, keys: &SealingKeys, stored: api::ReadKeyResponse) -> Result<Record, Problem> {
-    if stored.revision == 0 {
-        return Ok(Record { stored, secrets: SavedSecrets::new() });
-    }
-
-    let unreadable = |why: String| {
-        let message = format!(
-            "the saved Secrets cannot be read, because {why}: add the former key as a further line to the Secret \
-             {}/{KEY_SECRET}. To give the Secrets up, remove spec.saveSecrets, and delete the tenant's key {RECORD_KEY}",
-            scope.operator.namespace
-        );
-        Problem::new(Reason::SecretsUnreadable, message)
-    };
-    let plain = keys.open(&place_of(scope), &stored.value).map_err(|error| unreadable(error.to_string()))?;
-    let secrets = serde_json::from_slice(&plain).map_err(|_| unreadable("their format is unknown".to_string()))?;
-    Ok(Record { stored, secrets })
-}
-
-impl SavedSecret {
-    fn of(secret: Secret) -> Self {
-        let labels = secret.metadata.labels.unwrap_or_default();
-        SavedSecret { type_: secret.type_, labels, data: secret.data.unwrap_or_default() }
-    }
-
-    fn to_object(&self, name: &str) -> Secret {
-        let mut secret = Secret { type_: self.type_.clone(), data: Some(self.data.clone()), ..Secret::default() };
-        secret.metadata.name = Some(name.to_string());
-        secret.metadata.labels = Some(self.labels.clone());
-        secret
-    }
 }

@@ -4,7 +4,7 @@
 use kube::runtime::events::EventType;
 use tenure_admin_api::limits::TENANT_LIMITS;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::labels::{ERASED_LABEL, LabelOwner, owner_of, warning_of};
+use tenure_provisioner::fleet::labels::{ERASED_LABEL, IDLE_LABEL, LabelOwner, owner_of, warning_of};
 use tenure_provisioner::fleet::{HISTORY_LABEL, plain_label};
 
 use super::steps::TenantScope;
@@ -73,7 +73,10 @@ pub(super) fn label_changes(object: &TenantObject, tenant: &api::Tenant) -> api:
         labels.remove(HISTORY_LABEL);
     }
 
-    let is_unwanted = |name: &&String| owner_of(name) == Some(LabelOwner::User) && !labels.contains_key(*name);
+    // The fate of a plane decides whether its tenant is idle, unless the spec says (`plane_fate`).
+    let is_of_plane = |name: &str| name == IDLE_LABEL && object.spec.kamaji.is_some();
+    let is_unwanted =
+        |name: &&String| owner_of(name) == Some(LabelOwner::User) && !is_of_plane(name) && !labels.contains_key(*name);
     let remove_labels = tenant.labels.keys().filter(is_unwanted).cloned().collect();
 
     labels.retain(|name, value| match tenant.labels.get(name) {

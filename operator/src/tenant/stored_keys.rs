@@ -1,7 +1,5 @@
 //! Reads and changes single keys of a tenant, through its cell's admin API.
 
-use std::collections::BTreeMap;
-
 use tenure_admin_api::v1 as api;
 use tenure_admin_api::v1::write_keys_request::{Guard, Write};
 use tenure_provisioner::fleet::AdminRefusal;
@@ -10,9 +8,6 @@ use tonic::{Status, Streaming};
 use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
-
-/// The most writes that a cell takes in one call.
-const WRITES_MAX: usize = 100;
 
 /// Returns a key as it is now. A cell that is too old for that is [`Reason::CellUnfit`].
 pub(super) async fn read(
@@ -58,34 +53,21 @@ fn is_unknown(status: &Status) -> bool {
     AdminRefusal::of(status) == AdminRefusal::UnknownCall
 }
 
-/// Writes a key, if it is still as it was read.
+/// Writes a key, or deletes it with `None`, if it is still as it was read.
 pub(super) async fn replace(
     link: &mut CellLink,
     tenant: &str,
     key: &str,
     read: &api::ReadKeyResponse,
-    value: Vec<u8>,
+    value: Option<Vec<u8>>,
 ) -> Result<(), Problem> {
-    let writes = vec![guarded(key.into(), read.revision, Some(value))];
-    write_all(link, api::WriteKeysRequest { tenant: tenant.to_string(), id: read.id, writes }).await
-}
+    let guards = vec![Guard { key: key.into(), revision: read.revision }];
+    let writes = vec![Write { guards, key: key.into(), value, is_strict: false }];
+    let request = api::WriteKeysRequest { tenant: tenant.to_string(), id: read.id, writes };
 
-/// Deletes all keys with a prefix.
-pub(super) async fn delete_prefix(link: &mut CellLink, tenant: &api::Tenant, prefix: &str) -> Result<(), Problem> {
-    let mut revisions = BTreeMap::new();
-    visit_changes(link, &tenant.name, None, prefix, |change| {
-        if change.is_deletion {
-            revisions.remove(&change.key);
-        } else {
-            revisions.insert(change.key, change.revision);
-        }
-    })
-    .await?;
-
-    let deletions = Vec::from_iter(revisions.into_iter().map(|(key, revision)| guarded(key, revision, None)));
-    for writes in deletions.chunks(WRITES_MAX) {
-        let request = api::WriteKeysRequest { tenant: tenant.name.clone(), id: tenant.id, writes: writes.to_vec() };
-        write_all(link, request).await?;
+    let done = link.client.write_keys(request).await?.into_inner().done;
+    if done.contains(&false) {
+        return Err(Problem::new(Reason::Outdated, "a key was changed meanwhile"));
     }
     Ok(())
 }
@@ -121,16 +103,4 @@ async fn drain(
         }
     }
     Err(Problem::new(Reason::CellUnreachable, "the connection to the cell was lost"))
-}
-
-fn guarded(key: Vec<u8>, revision: i64, value: Option<Vec<u8>>) -> Write {
-    Write { guards: vec![Guard { key: key.clone(), revision }], key, value, is_strict: false }
-}
-
-async fn write_all(link: &mut CellLink, request: api::WriteKeysRequest) -> Result<(), Problem> {
-    let done = link.client.write_keys(request).await?.into_inner().done;
-    if done.contains(&false) {
-        return Err(Problem::new(Reason::Outdated, "a key was changed meanwhile"));
-    }
-    Ok(())
 }

@@ -7,10 +7,11 @@ use tenure_provisioner::fleet::labels::ERASED_LABEL;
 use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 
 use super::credentials::{self, CellReach};
+use super::plane_record::has_lost_witness;
 use super::saved_secrets::{self, Replacing};
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
-use super::{clients, kamaji, settings, suspension};
+use super::{clients, fresh_start, kamaji, settings, suspension};
 use crate::api::cell::{BACKUP_CURRENT, NO_BACKUP};
 use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObjectStatus, TrustedCell};
@@ -19,8 +20,9 @@ use crate::link::CellLink;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-/// Sets the tenant, its Secret and its DataStore right.
-pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) -> Result<(), Problem> {
+/// Sets the tenant, its Secret and its DataStore right. Returns why Secrets are not saved, which
+/// leaves the tenant ready.
+pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) -> Result<Option<Problem>, Problem> {
     // A pod that the Secret's change restarts must not seem older than that.
     let now = time_of(now_seconds());
     let (mut link, tenant) = survey.answer(&scope.home())?;
@@ -35,9 +37,10 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
 
     report_backup(scope, &link);
 
-    // No plane may start before its Secrets are back, because Kamaji would make a new CA.
-    if scope.status.saved_secrets.is_none() && scope.status.secret_name.is_none() && !is_erased(&tenant) {
-        saved_secrets::put_back(scope, &mut link, &tenant, Replacing::Nothing).await?;
+    // Whatever keeps the tenant from its first client must not keep a suspension from it.
+    if let Err(problem) = prepare(scope, &mut link, &tenant).await {
+        settings::settle(scope, &mut link, &tenant, suspender, false).await?;
+        return Err(problem);
     }
 
     // One failure must not hold up the others: a wrong limit would let the certificate expire.
@@ -47,19 +50,27 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
         (Ok(_), false) => Ok(None),
         (Ok(reach), true) => kamaji::offer(scope, &mut link, reach, &tenant, &mut is_fenced).await,
     };
+    if scope.object.name_in_cell() != tenant.name {
+        return Err(Problem::new(Reason::Outdated, "the Tenant has begun empty with a new tenant"));
+    }
     // The DataStore's step may have restored the tenant, or have changed its labels.
     if scope.object.spec.kamaji.is_some() {
         tenant = suspension::read_again(&mut link, &tenant).await?;
     }
     // The Secrets of an empty successor must not replace those of the erased plane.
-    if !is_erased(&tenant) {
-        saved_secrets::save(scope, &mut link, &tenant).await;
-    }
+    let unsaved = if is_erased(&tenant) {
+        saved_secrets::unmark(&mut link, &tenant).await;
+        None
+    } else {
+        saved_secrets::save(scope, &mut link, &tenant).await
+    };
 
     let settled = settings::settle(scope, &mut link, &tenant, suspender, is_fenced).await;
     // A new tenant is suspended before its first Secret exists. Kamaji's fence does the same.
-    if settled.as_ref().is_err_and(|problem| problem.reason == Reason::Outdated) {
-        return settled;
+    if let Err(problem) = &settled
+        && problem.reason == Reason::Outdated
+    {
+        return Err(problem.clone());
     }
     let written = match (&reach, &scope.object.spec.kamaji) {
         (Ok(reach), None) => credentials::write(scope, &mut link, reach, &tenant, None).await.map(|()| None),
@@ -95,7 +106,9 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     }
 
     settled?;
-    if let Some(problem) = written? {
+    let of_planes = written?;
+    fresh_start::finish(scope).await?;
+    if let Some(problem) = of_planes.or(unsaved.clone().filter(|problem| problem.reason == Reason::SecretsDiffer)) {
         return Err(problem);
     }
     compacted?;
@@ -107,8 +120,27 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
             Err(Problem::new(Reason::Alarm, message))
         }
         None if is_full(&tenant) => Err(why_full(scope, &mut link, &tenant).await?),
-        None => Ok(()),
+        None => Ok(unsaved),
     }
+}
+
+/// Does what must be done before a tenant gets its first credentials.
+async fn prepare(scope: &mut TenantScope<'_>, link: &mut CellLink, tenant: &api::Tenant) -> Result<(), Problem> {
+    fresh_start::hand_over(scope).await?;
+
+    let status = &scope.status;
+    let is_new = scope.object.spec.save_secrets.is_some() && status.saved_secrets.is_none();
+    // The Secrets of an erased plane return only with its keys. This may be another customer.
+    if !is_new || status.secret_name.is_some() || is_erased(tenant) || has_lost_witness(link, tenant).await? {
+        return Ok(());
+    }
+
+    // No plane may start before its Secrets are back, because Kamaji would make a new CA.
+    let returned = saved_secrets::put_back(scope, link, tenant, Replacing::Nothing).await;
+    if let Err(problem) = &returned {
+        saved_secrets::report_unsaved(scope, link, tenant, problem).await;
+    }
+    returned
 }
 
 fn is_erased(tenant: &api::Tenant) -> bool {

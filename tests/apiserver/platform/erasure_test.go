@@ -28,6 +28,13 @@ const (
 )
 
 func startCustomer(in *cluster, cellFlags string) customer {
+	c := startHost(in, cellFlags)
+	c.tenant("shop", fmt.Sprintf(shopSpec, ""), "Active")
+	return c
+}
+
+// startHost starts the operator and a cell, and creates no Tenant yet.
+func startHost(in *cluster, cellFlags string) customer {
 	c := customer{cluster: in}
 	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace platform`)
 	c.defineKamaji()
@@ -35,7 +42,6 @@ func startCustomer(in *cluster, cellFlags string) customer {
 	c.stopOperator = c.startOperator()
 	// The name gives the cell its address, and these tests run side by side.
 	c.externalCellWith(cellFlags, strings.ToLower(c.t.Name()), "platform")
-	c.tenant("shop", fmt.Sprintf(shopSpec, ""), "Active")
 	return c
 }
 
@@ -112,8 +118,10 @@ func (c customer) eraseUnseen(plane *clientv3.Client) int64 {
 }
 
 // obey waits until the Tenant's message has a command with this word, and runs that.
-func (c customer) obey(word string) {
-	const message = `.status.conditions[?(@.type=="Ready")].message`
+func (c customer) obey(word string) { c.obeyCondition("Ready", word) }
+
+func (c customer) obeyCondition(condition, word string) {
+	message := `.status.conditions[?(@.type=="` + condition + `")].message`
 	command := "kubectl [^;]*" + word + "[^;]*"
 	c.awaitField("tenant/shop", message, command)
 	c.sh("%s", regexp.MustCompile(command).FindString(c.field("tenant/shop", message)))
@@ -179,7 +187,7 @@ func deletedClusterComesBack(c customer) {
 	harness.Equal(t, "the choice", c.field("tenant/shop", ".spec.kamaji.afterErasure.action"), "Restore")
 	c.obey("BeginEmpty")
 	c.awaitReason("tenant/shop", "Ready", "Active")
-	harness.Equal(t, "keys after a fresh start", c.keys(c.dataStore("shop").root, "/"), "/other")
+	harness.Equal(t, "keys after a fresh start", c.keys(c.dataStore("shop").root, "/"), "")
 }
 
 func TestPlaneMigratesAwayAndBack(t *testing.T) {
