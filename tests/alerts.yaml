@@ -148,3 +148,17 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 155m
         exp_samples: [{labels: '{alertname="TenureOperatorDown"}', value: 1}]
+  - name: a new control plane makes its Secrets, and later the sealing key is missing
+    interval: 1m
+    input_series:
+      - series: tenure_operator_is_leader
+        values: 1+0x180
+      - series: tenure_operator_reconciles_total{kind="Tenant",result="SecretsUnsaved"}
+        values: 0+1x5 5+0x54 6+1x120
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 32m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 170m
+        exp_samples: [{labels: '{alertname="TenureSecretsUnsaved"}', value: 1}]
