@@ -56,9 +56,14 @@ func (c customer) sealWith(digits ...string) {
 	for _, digit := range digits {
 		lines = append(lines, strings.Repeat(digit, 64))
 	}
-	c.sh(`kubectl -n platform create secret generic tenure-sealing-key --from-literal=key='%s' --dry-run=client -o yaml | kubectl apply -f -
-		kubectl -n platform delete secret tenure-operator-kept-keys --ignore-not-found --wait=false`,
-		strings.Join(lines, "\n"))
+	c.loseSealingKeys()
+	c.sh(`kubectl -n platform create secret generic tenure-sealing-key --from-literal=key='%s'`, strings.Join(lines, "\n"))
+}
+
+// loseSealingKeys deletes the operator's copy last, because the operator would make it again.
+func (c customer) loseSealingKeys() {
+	c.sh(`kubectl -n platform delete secret tenure-sealing-key --ignore-not-found
+		kubectl -n platform delete secret tenure-operator-kept-keys --ignore-not-found`)
 }
 
 // makingSecrets returns a script that creates those Secrets of the plane which are missing.

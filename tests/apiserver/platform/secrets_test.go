@@ -122,7 +122,8 @@ func TestSecretIsReplacedBesideItsTenant(t *testing.T) {
 func TestSealingKeyIsLost(t *testing.T) {
 	c := startSaving(t)
 	c.stopOperator()
-	c.sh("kubectl -n platform delete leases --all; kubectl -n platform delete secret tenure-sealing-key")
+	c.sh("kubectl -n platform delete leases --all")
+	c.loseSealingKeys()
 	metrics := harness.FreeAddress(t)
 	c.start(harness.Built(t, "tenure-operator"), "--namespace=platform", "--resync-seconds=1", "--listen="+metrics)
 
