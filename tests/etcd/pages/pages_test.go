@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -35,6 +36,9 @@ var local = [][2]string{
 	{`s3://acme-backups`, `file://$$HOME`},
 }
 
+// onKubernetes are the pages whose commands need Kubernetes, beside those of the operator.
+var onKubernetes = []string{"deleted-objects", "offboarding", "saved-secrets"}
+
 func TestPages(t *testing.T) {
 	pages, _ := filepath.Glob("../../../docs/operations/*.md")
 	here, _ := os.Getwd()
@@ -43,7 +47,7 @@ func TestPages(t *testing.T) {
 		harness.Must(t, err)
 		blocks, name := block.FindAllStringSubmatch(string(text), -1), strings.TrimSuffix(filepath.Base(page), ".md")
 		// Those pages need Kubernetes, so the tests in tests/apiserver run them.
-		if len(blocks) == 0 || strings.HasPrefix(name, "operator-") || name == "deleted-objects" {
+		if len(blocks) == 0 || strings.HasPrefix(name, "operator-") || slices.Contains(onKubernetes, name) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
