@@ -64,7 +64,7 @@ moreCells: {}
 #   large: {managed: {storage: {size: 400Gi}}}
 
 # Secrets in the release's namespace, by their names. Helm never deletes them. Make those with keys
-# by kubectl instead, as in docs/start/platform.md, so that neither Helm's records nor Git have keys.
+# by kubectl instead, as in docs/start/platform.md, so that Helm and Git never have a key.
 secrets: {}
 #   backup-store: {AWS_REGION: eu-west-1}
 
