@@ -68,8 +68,8 @@ pub const OBJECT_NAME_LABEL: &str = "tenure.dev/name";
 #[doc(hidden)]
 pub const ENDS_SOON_MS: i64 = 30 * 86_400_000;
 
-/// Internal. Time that a member needs for its stop beyond its `--shutdown-delay`: to hand over, to
-/// send its clients away, and to flush.
+/// Internal. The least time that a stop needs beyond its `--shutdown-delay`: to hand over, to
+/// send the clients away, and to flush.
 #[doc(hidden)]
 pub const STOP_BEYOND_DELAY: std::time::Duration = std::time::Duration::from_secs(25);
 

@@ -25,7 +25,7 @@ use crate::metrics::Sources;
 use crate::net::admin_relay::MemberAdmin;
 use crate::net::limits::ConnectionLimits;
 use crate::net::listener::{ListenError, Listener, Stop, bind_peer, serve};
-use crate::net::roll::too_long_a_stop;
+use crate::net::roll::StopTimes;
 use crate::net::slots::ConnectionSlots;
 use crate::net::terms::ListenerServices;
 use crate::service::Context;
@@ -108,7 +108,8 @@ impl Builder {
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
-        if let Some(warning) = too_long_a_stop(self.shutdown_delay, self.shutdown_timeout) {
+        let stop_times = StopTimes { delay: self.shutdown_delay, timeout: self.shutdown_timeout };
+        if let Some(warning) = stop_times.warning() {
             tracing::warn!("{warning}");
         }
         self.correct_as_etcd();
@@ -216,7 +217,7 @@ impl Builder {
             slots: ConnectionSlots::of(&memory, for_clients.len(), for_operators.len()).shown_by(&clients),
             turns: cell.turns(),
             limits: self.connections,
-            shutdown_delay: self.shutdown_delay,
+            stop_times,
             refused: Arc::default(),
             refused_suspended: Arc::default(),
             refused_administration: Arc::default(),

@@ -38,8 +38,9 @@ settings! {
         /// access`, else 0. A member that is alone never waits.
         #[flag(Clients, "shutdown-delay", optional_period())]
         pub(crate) shutdown_delay: Option<Duration> = None,
-        /// Time after which systemd or the kubelet kills a stopping member. The member warns at its
-        /// start unless this is 25s more than --shutdown-delay.
+        /// Time after which systemd or the kubelet kills a stopping member. A member with many
+        /// clients uses it to send them away slowly. The member warns at its start unless this is
+        /// at least 25s more than --shutdown-delay.
         #[flag(Clients, "shutdown-timeout", period())]
         pub(crate) shutdown_timeout: Duration = crate::net::roll::SHUTDOWN_TIMEOUT,
         /// Domain of the cell. A TLS client that calls the server NAME.DOMAIN gets tenant NAME.

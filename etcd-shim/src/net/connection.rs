@@ -171,7 +171,7 @@ impl ClientStream {
     /// Waits until the TLS handshake can begin. Returns false if the client is silent or has left,
     /// or if the listener stops.
     async fn awaits_handshake(&self, terms: &Terms, services: &ListenerServices, draining: &Draining) -> bool {
-        let peers_serve = can_clients_wait(&services.http.cell, services.shutdown_delay);
+        let peers_serve = can_clients_wait(&services.http.cell, services.stop_times.delay);
         let is_in_vain = || self.has_left() || *draining.borrow();
         terms.handshakes.has_spoken(self.readable()).await
             && !is_in_vain()

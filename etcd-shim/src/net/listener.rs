@@ -249,6 +249,7 @@ pub(crate) enum Stop {
 pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut stop: watch::Receiver<Stop>) {
     let mut slots = services.slots.of_listener(listener.serves());
     let cell = services.http.cell.clone();
+    let stop_times = services.stop_times;
     let mut departures = Departures::new();
     if !listener.serves().is_for_operators() {
         listener.terms.handshakes.begin_pace().await;
@@ -292,7 +293,7 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
     drop((socket, shared, alive));
 
     tokio::select! {
-        () = departures.send_away(departures.spread(&cell)) => {}
+        () = departures.send_away(departures.spread(&cell, stop_times)) => {}
         _ = stop.wait_for(|stop| *stop == Stop::Cut) => {}
     }
 

@@ -2,14 +2,15 @@
 //!
 //! Each client that changes its member costs a handshake, or a watch that begins anew. Thousands at
 //! once would take the processors from the writes of all tenants. So both happen at
-//! [`PER_PROCESSOR`] connections a second, as long as other members serve these clients.
+//! [`PER_PROCESSOR`] connections a second, as long as other members serve these clients. A large
+//! crowd leaves more slowly, if `--shutdown-timeout` gives the member the time ([`StopTimes`]).
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_admin_api::STOP_BEYOND_DELAY;
 use tenure_cell::Cell;
-use tenure_cell::fairness::memory::usable_processors;
+use tenure_cell::fairness::memory::{usable_memory_bytes, usable_processors};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -26,9 +27,16 @@ const RETURN_WITHIN: Duration = Duration::from_secs(150);
 /// wait this long at most.
 const ASK_PERIOD: Duration = Duration::from_millis(250);
 
-/// Longest time over which a stop is spread. With [`DRAIN_TIMEOUT`] it is well within the 30 s that
-/// systemd and Kubernetes allow.
-const SPREAD_MAX: Duration = Duration::from_secs(10);
+/// Time over which any stop may be spread. It is a part of [`STOP_BEYOND_DELAY`].
+const ASSURED_SPREAD: Duration = Duration::from_secs(10);
+
+/// Time that each connection of a large crowd gets, on a member with one core. The other members
+/// then spend about a tenth of a core on the handshakes.
+const TIME_ON_ONE_CORE: Duration = Duration::from_millis(5);
+
+/// Memory that docs/start/sizing.md plans for each core. A pod sees all processors of its node, but
+/// a busy node grants only the pod's request. So its memory says more about a member's size.
+const BYTES_PER_CORE: usize = 4 << 30;
 
 /// Time that running requests get to end once their connection is told to leave. etcd's own.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
@@ -36,30 +44,77 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 /// The connections of a listener leave in so many groups.
 const GROUPS: u32 = 64;
 
-/// Default of `--shutdown-delay` in a cell that has one address. With the 17 s that connections may
-/// take to leave, it is within the 30 s that systemd and Kubernetes allow.
+/// Default of `--shutdown-delay` in a cell that has one address.
 const BALANCER_DELAY: Duration = Duration::from_secs(5);
 
-/// Default of `--shutdown-timeout`: the time that the unit and the manifests give.
+/// Default of `--shutdown-timeout`: the time that Kubernetes gives a pod by default.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-const _: () = assert!(SPREAD_MAX.as_secs() + DRAIN_TIMEOUT.as_secs() < STOP_BEYOND_DELAY.as_secs());
+const _: () = assert!(ASSURED_SPREAD.as_secs() + DRAIN_TIMEOUT.as_secs() < STOP_BEYOND_DELAY.as_secs());
 const _: () = assert!(BALANCER_DELAY.as_secs() + STOP_BEYOND_DELAY.as_secs() <= SHUTDOWN_TIMEOUT.as_secs());
 
-/// Returns a warning if the member may be killed before its stop is complete.
-pub(crate) fn too_long_a_stop(shutdown_delay: Option<Duration>, shutdown_timeout: Duration) -> Option<String> {
-    let needed = shutdown_delay.unwrap_or(BALANCER_DELAY).saturating_add(STOP_BEYOND_DELAY);
-    if needed <= shutdown_timeout {
-        return None;
+/// The times of a stop, as the flags give them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StopTimes {
+    pub(crate) delay: Option<Duration>,
+    pub(crate) timeout: Duration,
+}
+
+impl StopTimes {
+    /// Returns a warning if the member may be killed before its stop is complete.
+    pub(crate) fn warning(self) -> Option<String> {
+        let needed = self.delay.unwrap_or(BALANCER_DELAY).saturating_add(STOP_BEYOND_DELAY);
+        if needed <= self.timeout {
+            return None;
+        }
+
+        let seconds = needed.as_millis().div_ceil(1_000);
+        Some(format!(
+            "with its --shutdown-delay this member needs {seconds} s to stop, but it is killed after {} s, which cuts \
+             its clients off: set the unit's TimeoutStopSec or the pod's terminationGracePeriodSeconds to {seconds}, \
+             and --shutdown-timeout to {seconds}s",
+            self.timeout.as_secs()
+        ))
     }
 
-    let seconds = needed.as_millis().div_ceil(1_000);
-    Some(format!(
-        "with its --shutdown-delay this member needs {seconds} s to stop, but it is killed after {} s, which cuts its \
-         clients off: set the unit's TimeoutStopSec or the pod's terminationGracePeriodSeconds to {seconds}, and \
-         --shutdown-timeout to {seconds}s",
-        shutdown_timeout.as_secs()
-    ))
+    /// Returns the time that a stop may take for a large crowd, beyond [`ASSURED_SPREAD`].
+    fn spare(self) -> Duration {
+        let delay = self.delay.unwrap_or_default().max(BALANCER_DELAY);
+        self.timeout.saturating_sub(delay).saturating_sub(STOP_BEYOND_DELAY)
+    }
+
+    /// Returns the time over which so many connections leave a member of this size.
+    fn spread(self, connections: u32, size: MemberSize) -> Duration {
+        let usual = size.time_per_connection().saturating_mul(connections).min(ASSURED_SPREAD);
+        let needed = size.time_in_a_crowd().saturating_mul(connections);
+        let further = needed.saturating_sub(ASSURED_SPREAD).min(self.spare());
+        usual + further
+    }
+}
+
+/// What a member has. The other members are taken to have the same.
+#[derive(Clone, Copy)]
+struct MemberSize {
+    processors: u32,
+    memory_bytes: usize,
+}
+
+impl MemberSize {
+    fn own() -> Self {
+        let processors = u32::try_from(usable_processors()).unwrap_or(u32::MAX);
+        MemberSize { processors, memory_bytes: usable_memory_bytes().unwrap_or(usize::MAX) }
+    }
+
+    fn time_per_connection(self) -> Duration {
+        Duration::from_secs(1) / PER_PROCESSOR.saturating_mul(self.processors)
+    }
+
+    fn time_in_a_crowd(self) -> Duration {
+        let by_processors = TIME_ON_ONE_CORE / self.processors;
+        let millicores = u32::try_from(self.memory_bytes / (BYTES_PER_CORE / 1_000)).unwrap_or(u32::MAX);
+        let by_memory = TIME_ON_ONE_CORE * 1_000 / millicores.max(1);
+        by_processors.max(by_memory)
+    }
 }
 
 /// Returns how long the ports stay open once the member is unready. Zero: there is no balancer.
@@ -79,11 +134,6 @@ pub(super) async fn can_clients_wait(cell: &Cell, shutdown_delay: Option<Duratio
     (!has_balancer || cell.do_all_peers_serve().await) && cell.has_serving_peer().await
 }
 
-fn time_per_connection() -> Duration {
-    let processors = usable_processors();
-    Duration::from_secs(1) / PER_PROCESSOR.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
-}
-
 /// Paces the handshakes of a listener after the member's start.
 pub(super) struct ReturnPace {
     each: Duration,
@@ -98,7 +148,7 @@ impl ReturnPace {
         let now = Instant::now();
         let until = if is_paced { Some(now + RETURN_WITHIN) } else { None };
         let due = now.checked_sub(SAVED_MAX).unwrap_or(now);
-        ReturnPace { each: time_per_connection(), until, due, ask_at: now }
+        ReturnPace { each: MemberSize::own().time_per_connection(), until, due, ask_at: now }
     }
 
     /// Waits until the next handshake may begin.
@@ -156,10 +206,10 @@ impl Departures {
 
     /// Returns the time over which the connections leave. A member that is alone sends them away at
     /// once, because its clients wait for its next start.
-    pub(super) fn spread(&self, cell: &Cell) -> Duration {
+    pub(super) fn spread(&self, cell: &Cell, times: StopTimes) -> Duration {
         let connections: usize = self.groups.iter().map(|group| group.cut.receiver_count()).sum();
         let connections = if cell.raft_status().voters > 1 { connections } else { 0 };
-        time_per_connection().saturating_mul(u32::try_from(connections).unwrap_or(u32::MAX)).min(SPREAD_MAX)
+        times.spread(u32::try_from(connections).unwrap_or(u32::MAX), MemberSize::own())
     }
 
     /// Sends one group after the other away. Returns when each has left or is cut.
@@ -192,11 +242,47 @@ mod tests {
     #[test]
     fn a_delay_fits_if_the_rest_of_the_stop_does() {
         let seconds = Duration::from_secs;
+        let too_long_a_stop = |delay, timeout| StopTimes { delay, timeout }.warning();
         assert_eq!(too_long_a_stop(None, SHUTDOWN_TIMEOUT), None);
         assert_eq!(too_long_a_stop(Some(seconds(5)), SHUTDOWN_TIMEOUT), None);
         assert_eq!(too_long_a_stop(Some(seconds(25)), seconds(50)), None);
         assert!(too_long_a_stop(Some(seconds(25)), seconds(49)).unwrap().ends_with("--shutdown-timeout to 50s"));
         assert!(too_long_a_stop(Some(Duration::MAX), SHUTDOWN_TIMEOUT).is_some());
+    }
+
+    /// The chart's member on a large node.
+    const POD: MemberSize = MemberSize { processors: 8, memory_bytes: 4 << 30 };
+
+    fn spread_ms(connections: u32, size: MemberSize, (delay, timeout): (u64, u64)) -> u128 {
+        let times = StopTimes { delay: Some(Duration::from_secs(delay)), timeout: Duration::from_secs(timeout) };
+        times.spread(connections, size).as_millis()
+    }
+
+    #[test]
+    fn a_large_crowd_gets_its_time_within_the_timeout() {
+        assert_eq!(spread_ms(10_600, POD, (5, 90)), 53_000);
+        assert_eq!(spread_ms(21_200, POD, (5, 90)), 70_000);
+        assert_eq!(spread_ms(21_200, POD, (20, 90)), 55_000);
+        assert_eq!(spread_ms(u32::MAX, MemberSize { processors: 1, memory_bytes: 0 }, (5, 90)), 70_000);
+
+        // The scarcer resource decides.
+        assert_eq!(spread_ms(42_400, MemberSize { processors: 32, memory_bytes: 16 << 30 }, (5, 90)), 53_000);
+        assert_eq!(spread_ms(10_600, MemberSize { processors: 1, memory_bytes: usize::MAX }, (5, 90)), 53_000);
+    }
+
+    #[test]
+    fn more_time_does_not_slow_a_small_cell_down() {
+        for connections in [0, 70, 2_000] {
+            assert_eq!(spread_ms(connections, POD, (5, 90)), spread_ms(connections, POD, (5, 30)));
+        }
+    }
+
+    #[test]
+    fn without_more_time_any_crowd_leaves_within_ten_seconds() {
+        for times in [(0, 30), (5, 30), (60, 85), (60, 30), (0, 0)] {
+            assert_eq!(spread_ms(21_200, POD, times), 10_000, "{times:?}");
+            assert_eq!(spread_ms(3_000, POD, times), 4_999, "{times:?}");
+        }
     }
 
     /// Returns the seconds that the connections of ten seconds take.

@@ -5,7 +5,6 @@
 //! It is the same for all listeners of a member.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tenure_cell::fairness::task_turns::Turns;
 
@@ -14,6 +13,7 @@ use crate::identity::Sharing;
 use crate::net::admin_relay::MemberAdmin;
 use crate::net::handshakes::Handshakes;
 use crate::net::limits::ConnectionLimits;
+use crate::net::roll::StopTimes;
 use crate::net::slots::ConnectionSlots;
 use crate::process::log_limit::LogLimit;
 use crate::tls::listener::Tls;
@@ -43,7 +43,7 @@ pub(crate) struct ListenerServices {
     pub(crate) sharing: Sharing,
     pub(crate) turns: Arc<Turns>,
     pub(crate) limits: ConnectionLimits,
-    pub(crate) shutdown_delay: Option<Duration>,
+    pub(crate) stop_times: StopTimes,
     /// Limits the log lines about refused connections.
     pub(crate) refused: Arc<LogLimit>,
     /// The same for clients of suspended tenants, which try again for as long as that lasts.
