@@ -10,7 +10,7 @@ import (
 )
 
 // newCapacity is the number of tenants that a new Cell with the chart's values takes.
-const newCapacity = 30
+const newCapacity = 100
 
 // createTenants creates the Tenants with these numbers, and waits until all Tenants are ready.
 func (c cluster) createTenants(first, last int) {

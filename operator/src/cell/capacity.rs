@@ -8,6 +8,7 @@ use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::placement::{CellPlacement, hosted};
 
+use super::grace::AMPLE_SECONDS;
 use super::workload::bytes_of;
 use crate::api::cell::{CellObject, CellObjectStatus};
 use crate::api::managed::ManagedCell;
@@ -17,7 +18,9 @@ use crate::loads::CellRoom;
 const FULL: &str = "Full";
 
 /// The plan of docs/start/sizing.md: so many control planes for each CPU with 4 GiB.
-const TENANTS_PER_UNIT: u64 = 30;
+const TENANTS_PER_UNIT: u64 = 100;
+/// The same for members that must send their clients away within seconds.
+const TENANTS_PER_HURRIED_UNIT: u64 = 30;
 const UNIT_MILLICORES: u64 = 1_000;
 const UNIT_BYTES: u64 = 4 << 30;
 
@@ -25,25 +28,26 @@ const UNIT_BYTES: u64 = 4 << 30;
 const TENANTS_MIN: u64 = 10;
 
 /// Gives a new `Cell` its default capacity, also one that is rebuilt from a backup, and has that
-/// follow the resources.
-pub(super) fn set_default(spec: &ManagedCell, status: &mut CellObjectStatus, has_data: bool) {
+/// follow the resources and the time that a member gets to stop.
+pub(super) fn set_default(spec: &ManagedCell, status: &mut CellObjectStatus, has_data: bool, stop_seconds: i64) {
     let is_new = !has_data && status.cluster_id.is_none();
     if is_new || status.default_capacity.is_some() {
-        let tenants = spec.resources.as_ref().map_or(TENANTS_PER_UNIT, tenants_for);
+        let per_unit = if stop_seconds < AMPLE_SECONDS { TENANTS_PER_HURRIED_UNIT } else { TENANTS_PER_UNIT };
+        let tenants = spec.resources.as_ref().map_or(per_unit, |resources| tenants_for(resources, per_unit));
         status.default_capacity = Some(tenants.cast_signed());
     }
 }
 
-fn tenants_for(resources: &ResourceRequirements) -> u64 {
+fn tenants_for(resources: &ResourceRequirements, per_unit: u64) -> u64 {
     let promised = |name: &str| {
         let mut lists = resources.requests.iter().chain(&resources.limits);
         lists.find_map(|list| list.get(name)).map(|quantity| quantity.0.as_str())
     };
-    let by_cpu = promised("cpu").and_then(millicores).map(|cpu| cpu * TENANTS_PER_UNIT / UNIT_MILLICORES);
-    let by_memory = promised("memory").and_then(bytes_of).map(|bytes| bytes / (UNIT_BYTES / TENANTS_PER_UNIT));
+    let by_cpu = promised("cpu").and_then(millicores).map(|cpu| cpu * per_unit / UNIT_MILLICORES);
+    let by_memory = promised("memory").and_then(bytes_of).map(|bytes| bytes / (UNIT_BYTES / per_unit));
 
     let fitting = by_cpu.into_iter().chain(by_memory).min();
-    fitting.unwrap_or(TENANTS_PER_UNIT).max(TENANTS_MIN)
+    fitting.unwrap_or(per_unit).max(TENANTS_MIN)
 }
 
 /// Reads `2`, `0.5` or `500m`.
@@ -98,14 +102,14 @@ mod tests {
     #[test]
     fn the_scarcer_resource_decides() {
         for (resources, tenants) in [
-            (json!({ "requests": { "cpu": "1", "memory": "4Gi" } }), 30),
-            (json!({ "requests": { "cpu": "4", "memory": "8Gi" } }), 60),
-            (json!({ "requests": { "cpu": "1500m" }, "limits": { "cpu": "8", "memory": "16Gi" } }), 45),
-            (json!({ "requests": { "cpu": "0.5" } }), 15),
+            (json!({ "requests": { "cpu": "1", "memory": "4Gi" } }), 100),
+            (json!({ "requests": { "cpu": "4", "memory": "8Gi" } }), 200),
+            (json!({ "requests": { "cpu": "1500m" }, "limits": { "cpu": "8", "memory": "16Gi" } }), 150),
+            (json!({ "requests": { "cpu": "0.5" } }), 50),
             (json!({ "requests": { "cpu": "10m" } }), 10),
-            (json!({}), 30),
+            (json!({}), 100),
         ] {
-            assert_eq!(tenants_for(&from_value(resources.clone()).unwrap()), tenants, "{resources}");
+            assert_eq!(tenants_for(&from_value(resources.clone()).unwrap(), TENANTS_PER_UNIT), tenants, "{resources}");
         }
     }
 
@@ -113,10 +117,20 @@ mod tests {
     fn only_a_new_cell_gets_a_default() {
         let spec = from_value(json!({ "image": "a", "version": "1", "storage": { "size": "1Gi" } })).unwrap();
         let mut status = CellObjectStatus::default();
-        set_default(&spec, &mut status, true);
+        set_default(&spec, &mut status, true, AMPLE_SECONDS);
         assert_eq!(status.default_capacity, None);
-        set_default(&spec, &mut status, false);
-        assert_eq!(status.default_capacity, Some(30));
+        set_default(&spec, &mut status, false, AMPLE_SECONDS);
+        assert_eq!(status.default_capacity, Some(100));
+    }
+
+    #[test]
+    fn a_cell_of_the_last_release_grows_only_with_more_time_to_stop() {
+        let spec = from_value(json!({ "image": "a", "version": "1", "storage": { "size": "1Gi" } })).unwrap();
+        let mut status = CellObjectStatus { default_capacity: Some(30), ..CellObjectStatus::default() };
+        for (stop_seconds, wanted) in [(30, 30), (90, 100)] {
+            set_default(&spec, &mut status, true, stop_seconds);
+            assert_eq!(status.default_capacity, Some(wanted));
+        }
     }
 
     #[test]
@@ -124,9 +138,9 @@ mod tests {
         let bootstrap = json!({ "source": "Backup" });
         let spec = json!({ "image": "a", "version": "1", "storage": { "size": "1Gi" }, "bootstrap": bootstrap });
         let spec = from_value(spec).unwrap();
-        for (cluster_id, wanted) in [(None, Some(30)), (Some("1f".to_string()), None)] {
+        for (cluster_id, wanted) in [(None, Some(100)), (Some("1f".to_string()), None)] {
             let mut status = CellObjectStatus { cluster_id, ..CellObjectStatus::default() };
-            set_default(&spec, &mut status, false);
+            set_default(&spec, &mut status, false, AMPLE_SECONDS);
             assert_eq!(status.default_capacity, wanted);
         }
     }

@@ -15,7 +15,9 @@ use super::steps::SurveyedCell;
 use super::survey::{CLAIM_ANNOTATION, MEMBER_ANNOTATION, Survey, members_of, revision_of};
 use super::survivor::{self, SURVIVOR_ANNOTATION};
 use super::zones::{self, ZonePlan};
-use super::{addresses, bootstrap, capacity, certificates, clients, founding, hindrance, report, successor, workload};
+use super::{
+    addresses, bootstrap, capacity, certificates, clients, founding, grace, hindrance, report, successor, workload,
+};
 use crate::api::amount;
 use crate::api::cell::{CLIENT_PORT, CellObjectStatus, ClientSettings, FOUNDED, ListedMember};
 use crate::context::{is_false, set_condition};
@@ -33,7 +35,6 @@ pub(super) async fn advance(
     let survey = &Survey::read(cell).await?;
     report::report_damage(cell, survey, status).await;
     let is_founded = !survey.used().is_empty() && !survey.are_copies();
-    capacity::set_default(cell.spec, status, !survey.claims.is_empty());
 
     if !is_founded {
         set_condition(cell.object, &mut status.conditions, (FOUNDED, false), "NoData", "the cell has no data to serve");
@@ -86,6 +87,9 @@ async fn advance_surveyed(
 
     let found = get_own(&cell.operator.own_api::<StatefulSet>(), &cell.names.set, cell.object).await?;
     let template = found.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
+    let stop_seconds = grace::stop_seconds(template, survey, &cell.spec.extra_args);
+    capacity::set_default(cell.spec, status, !survey.claims.is_empty(), stop_seconds);
+
     let pod_zones = &zones::of_pods(cell, survey).await?;
     let spread = zones::plan(cell, survey, pod_zones, template).await?;
     let backup = BackupSecrets::keep(cell).await;

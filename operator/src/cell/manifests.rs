@@ -4,7 +4,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::backup_secrets::{BACKUP_ANNOTATION, BackupSecrets, KEYS_VOLUME, kept_keys_name};
-use super::grace::fit_to_delay;
+use super::grace::give_time;
 use super::scope::ManagedScope;
 use super::survey::FORCE_VARIABLE;
 use crate::api::cell::{CLIENT_PORT, CellNames, PEER_PORT};
@@ -94,6 +94,8 @@ pub(super) struct SetShape<'a> {
     pub(super) backup: Option<BackupSecrets>,
     pub(super) priority_class: Option<String>,
     pub(super) resources: Value,
+    /// The time that a pod gets to stop.
+    pub(super) stop_seconds: i64,
     /// The most members in one zone. `None`: any number.
     pub(super) members_per_zone: Option<usize>,
 }
@@ -145,7 +147,7 @@ pub(super) fn stateful_set(cell: ManagedScope<'_>, shape: &SetShape<'_>) -> Valu
     args.retain(|arg| !arg.as_str().is_some_and(|arg| arg.starts_with("--initial-cluster=")));
     args.extend(spec.extra_args.iter().map(|arg| json!(arg)));
 
-    fit_to_delay(pod, &spec.extra_args);
+    give_time(pod, shape.stop_seconds);
     let keys_name = shape.backup.as_ref().map_or_else(|| kept_keys_name(cell), |backup| backup.keys_name.clone());
     adjust(template, cell, spec.backup.as_ref(), &keys_name);
     if let Some(backup) = &shape.backup {

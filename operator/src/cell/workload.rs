@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::backup_secrets::BackupSecrets;
 use super::manifests::{self, CLUSTER_STATE, SetShape};
-use super::rank;
 use super::scope::ManagedScope;
 use super::survey::Survey;
+use super::{grace, rank};
 use crate::api::amount;
 use crate::api::cell::FOUNDED;
 use crate::context::is_false;
@@ -138,7 +138,9 @@ pub(super) async fn apply_set(
         None => rank::default_resources(old.template.spec.as_ref(), survey),
     };
     let priority_class = rank::priority_class(cell).await?;
-    let shape = SetShape { replicas, survivor, size, class, backup, priority_class, resources, members_per_zone };
+    let stop_seconds = grace::stop_seconds(old.template.spec.as_ref(), survey, &spec.extra_args);
+    let shape =
+        SetShape { replicas, survivor, size, class, backup, priority_class, resources, stop_seconds, members_per_zone };
 
     // This also shows that Kubernetes will accept a successor.
     let wanted = manifests::stateful_set(cell, &shape);

@@ -252,7 +252,7 @@ func TestPodSettings(t *testing.T) {
 		"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}},
 		"topologySpreadConstraints": [{"maxSkew": 2, "topologyKey": "row", "whenUnsatisfiable": "ScheduleAnyway"}],
 		"extraVolumes": [{"name": "extra", "configMap": {"name": "extra"}}], "extraVolumeMounts": [{"name": "extra", "mountPath": "/etc/tenure/extra"}],
-		"extraArgs": ["--shutdown-delay=10s"], "clientService": {"type": "NodePort", "labels": {"team": "red"}}`)
+		"extraArgs": ["--shutdown-delay=70s"], "clientService": {"type": "NodePort", "labels": {"team": "red"}}`)
 	m.awaitField("cell/main", "..message", `tenure-main-0 has no pod: FailedCreate: .*"own" not found`)
 	m.sh("kubectl -n settings create serviceaccount own")
 	m.awaitField("-n settings pods -l team=red", ".items[*].metadata.name", "^tenure-main-0$")
@@ -260,8 +260,8 @@ func TestPodSettings(t *testing.T) {
 	for path, want := range map[string]string{
 		".metadata.annotations.note":                       "blue",
 		".spec['priorityClassName','serviceAccountName']":  "high own",
-		".spec.terminationGracePeriodSeconds":              "35",
-		`..env[?(@.name=="ETCD_SHUTDOWN_TIMEOUT")].value`:  "35s",
+		".spec.terminationGracePeriodSeconds":              "95",
+		`..env[?(@.name=="ETCD_SHUTDOWN_TIMEOUT")].value`:  "95s",
 		".spec.affinity..topologyKey":                      "rack",
 		".spec.topologySpreadConstraints[*].topologyKey":   "row",
 		`.spec.volumes[?(@.name=="extra")].configMap.name`: "extra",
