@@ -9,6 +9,7 @@ use tenure_provisioner::fleet::members::Members;
 use crate::api::cell::CellObject;
 use crate::context::Operator;
 use crate::link::CellLink;
+use crate::objects::AS_PERSON;
 use crate::problem::Problem;
 use crate::reason::Reason;
 
@@ -38,7 +39,7 @@ pub(crate) async fn ask<K: Resource<DynamicType = ()>>(
     let namespace = object.namespace().map(|name| format!(" -n {name}")).unwrap_or_default();
     let message = format!(
         "the change waits, because it would shut out connected clients: {}. {}. To go on regardless, run \
-         kubectl{namespace} annotate --overwrite {}.tenure.dev {} {ALLOW_ANNOTATION}={change_name}",
+         kubectl{namespace} annotate --overwrite {}.tenure.dev {} {ALLOW_ANNOTATION}={change_name} {AS_PERSON}",
         some_of(&clients),
         change.advice(),
         K::plural(&()),

@@ -24,6 +24,10 @@ use crate::reason::Reason;
 /// The operator's name as a field manager, and in events.
 pub(crate) const MANAGER: &str = "tenure-operator";
 
+/// Ends each `kubectl` command of a message that sets a field. Flux removes the fields of all
+/// managers whose names begin with `kubectl`, perhaps before the operator has acted on them.
+pub(crate) const AS_PERSON: &str = "--field-manager=tenure-admin";
+
 pub(crate) const OWNER_LABEL: &str = "tenure.dev/owner";
 
 /// The type of a Secret with any keys.

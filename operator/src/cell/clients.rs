@@ -26,6 +26,7 @@ use crate::api::schema::short_hash;
 use crate::api::tenant::{TenantObject, TenantObjectStatus};
 use crate::context::{has_problem, now_seconds, time_of};
 use crate::link::{CellLink, ONCE};
+use crate::objects::AS_PERSON;
 use crate::problem::Problem;
 use crate::{lockout, planes};
 
@@ -167,7 +168,7 @@ pub(super) async fn awaited(
         lagging.truncate(NAMED_MAX);
         return Ok(Some(format!(
             "when all clients {done} the present credentials, run kubectl annotate --overwrite cell {name} \
-             {CONFIRMED_ANNOTATION}={hash}; the operator sees that {}",
+             {CONFIRMED_ANNOTATION}={hash} {AS_PERSON}; the operator sees that {}",
             lagging.join(", ")
         )));
     }

@@ -59,7 +59,8 @@ func pagesManifests(c *cluster) {
 		done
 		helm install acme-tenant ~/tenant --take-ownership --wait --timeout 5m; kubectl get datastore acme`, "$part")
 	c.await("", "helm upgrade --install acme-plane ~/plane >&2")
-	c.sh("kubectl -n acme delete tenantcontrolplane acme; kubectl -n acme delete tenant acme --cascade=foreground")
+	c.sh("helm uninstall acme-plane acme-tenant --cascade=foreground; kubectl -n acme wait tenant/acme --for=delete --timeout=5m")
+	harness.Equal(c.t, "the namespace's deletion", c.sh("kubectl get namespace acme -o jsonpath={.metadata.deletionTimestamp}"), "")
 
 	c.sh("%s", blocks("start/kamaji.md", "sh tenant")[0])
 	said := c.sh("%s", blocks("start/kamaji.md", "sh restore")[0])
