@@ -128,6 +128,7 @@ pub(crate) async fn reconcile(
             if problem.reason != Reason::Outdated {
                 report::doubt(&object, &mut status);
             }
+            survivor::explain_used(&object, &mut problem);
             if let Err(in_use) = deleted {
                 problem.message = format!("{}; {}", in_use.message, problem.message);
             }

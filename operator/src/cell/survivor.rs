@@ -8,25 +8,84 @@
 //! - It begins only if the survivor itself says that the majority is lost.
 //! - The other volumes are deleted only after the survivor serves, and before their pods may start
 //!   again. Two old members would be a majority of their own.
+//! - A value of the annotation counts once, because a tool may put it back from Git.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
-use serde_json::json;
+use serde_json::{Value, json};
 use tenure_admin_api::v1::CellProblem;
 
 use super::report::problem_at;
 use super::scope::ManagedScope;
 use super::survey::{Survey, own_mark, revision_of};
 use crate::api::cell::CellObject;
-use crate::objects::{delete, merge};
+use crate::api::schema::short_hash;
+use crate::objects::{AS_PERSON, delete, merge};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-/// Annotation of a `Cell`: the pod of the member with which it goes on. That member's claim
-/// has it too while the recovery lasts, because its data may be forced already.
+/// Annotation of a `Cell`: the pod of the member with which it goes on, and perhaps a slash and any
+/// word. That member's claim has it too while the recovery lasts, because its data may be forced
+/// already.
 pub(super) const SURVIVOR_ANNOTATION: &str = "tenure.dev/survivor";
+
+/// Annotation of a `Cell`: the values that the operator has removed, with commas between them. It
+/// is not in the status, so that one write removes a value and notes it.
+const USED_ANNOTATION: &str = "tenure.dev/used-survivors";
+
+/// A further value drops the oldest.
+const USED_MAX: usize = 16;
+
+fn used(object: &CellObject) -> Vec<&str> {
+    object.annotations().get(USED_ANNOTATION).map(|values| values.split(',').collect()).unwrap_or_default()
+}
+
+fn value_of(object: &CellObject) -> Option<&str> {
+    object.annotations().get(SURVIVOR_ANNOTATION).map(|value| value.trim())
+}
+
+fn pod_in(value: &str) -> &str {
+    value.split_once('/').map_or(value, |(pod, _)| pod)
+}
+
+/// Returns the pod that a person has named, unless that value has counted before.
+fn named_pod(object: &CellObject) -> Option<&str> {
+    value_of(object).filter(|value| !used(object).contains(value)).map(pod_in)
+}
+
+/// Returns the patch that removes the annotation, and notes its value.
+fn using_up(object: &CellObject) -> Value {
+    let mut values = used(object);
+    if let Some(value) = value_of(object) {
+        values.retain(|used| *used != value);
+        values.push(value);
+    }
+
+    let values = values[values.len().saturating_sub(USED_MAX)..].join(",");
+    json!({ "metadata": { "annotations": { SURVIVOR_ANNOTATION: null, USED_ANNOTATION: values } } })
+}
+
+/// Tells a person why the annotation does nothing about this problem.
+pub(super) fn explain_used(object: &CellObject, problem: &mut Problem) {
+    let needs_survivor = matches!(
+        problem.reason,
+        Reason::MajorityLost | Reason::CellUnreachable | Reason::MemberStuck | Reason::VolumesRestored
+    );
+    if needs_survivor
+        && named_pod(object).is_none()
+        && let Some(pod) = value_of(object).map(pod_in)
+    {
+        problem.message = format!(
+            "the annotation {SURVIVOR_ANNOTATION} has counted before. Only if the other members are lost for good, \
+             run kubectl annotate --overwrite cell {} {SURVIVOR_ANNOTATION}={pod}/{} {AS_PERSON}; {}",
+            object.name_any(),
+            short_hash(used(object).join(",")),
+            problem.message
+        );
+    }
+}
 
 /// Returns the ordinal of the member that is to be alone now. `members` are those of a majority
 /// that answers.
@@ -58,10 +117,10 @@ async fn choose(
     begun: Option<usize>,
     members: &[usize],
 ) -> Result<Option<usize>, Problem> {
-    let named = cell.object.annotations().get(SURVIVOR_ANNOTATION);
+    let named = named_pod(cell.object);
     let invalid = |why: &str| Problem::new(Reason::InvalidSurvivor, format!("annotation {SURVIVOR_ANNOTATION}: {why}"));
     let named_at = named.map(|pod| {
-        let at = cell.names.ordinal(pod.trim()).filter(|at| survey.used().contains(at));
+        let at = cell.names.ordinal(pod).filter(|at| survey.used().contains(at));
         at.ok_or_else(|| invalid("want the name of a member's pod whose volume has data"))
     });
 
@@ -91,8 +150,7 @@ async fn choose(
 }
 
 async fn remove_annotation(cell: ManagedScope<'_>) -> Result<(), Problem> {
-    let patch = json!({ "metadata": { "annotations": { SURVIVOR_ANNOTATION: null } } });
-    merge(&cell.operator.cluster_api::<CellObject>(), cell.object, patch).await.map(drop)
+    merge(&cell.operator.cluster_api::<CellObject>(), cell.object, using_up(cell.object)).await.map(drop)
 }
 
 /// Takes the next step, and returns it. `set` has the survivor alone.
@@ -124,4 +182,40 @@ pub(super) async fn advance(
 
     let message = format!("start {name} alone; with a backup it serves once it has read the store");
     Ok(Problem::new(Reason::Recovering, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the object after a person or a tool has set the annotation.
+    fn annotated(mut object: CellObject, value: &str) -> CellObject {
+        object.annotations_mut().insert(SURVIVOR_ANNOTATION.to_string(), value.to_string());
+        object
+    }
+
+    fn used_up(mut object: CellObject) -> CellObject {
+        let noted = using_up(&object)["metadata"]["annotations"][USED_ANNOTATION].as_str().unwrap().to_string();
+        object.metadata.annotations = Some([(USED_ANNOTATION.to_string(), noted)].into());
+        object
+    }
+
+    #[test]
+    fn a_value_that_returns_from_git_names_no_survivor() {
+        let object = json!({ "apiVersion": "tenure.dev/v1alpha1", "kind": "Cell", "metadata": {}, "spec": {} });
+        let mut object: CellObject = serde_json::from_value(object).unwrap();
+        for (value, wanted) in [("m-2", Some("m-2")), ("m-2", None), ("m-1", Some("m-1")), ("m-2/b", Some("m-2"))] {
+            object = annotated(object, value);
+            assert_eq!(named_pod(&object), wanted, "{value}");
+            object = used_up(object);
+        }
+
+        let object = annotated(object, "m-2");
+        assert_eq!(named_pod(&object), None);
+
+        let mut problem = Problem::new(Reason::MajorityLost, "");
+        explain_used(&object, &mut problem);
+        let advised = problem.message.split(' ').find_map(|word| word.strip_prefix("tenure.dev/survivor=")).unwrap();
+        assert_eq!(named_pod(&annotated(object, advised)), Some("m-2"));
+    }
 }

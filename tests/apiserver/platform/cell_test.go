@@ -228,9 +228,10 @@ func TestCellKeepsData(t *testing.T) {
 	harness.Equal(t, "keys", m.keys(m.dialWith(files), ""), "a")
 	harness.Equal(t, "forced pods", strings.Contains(m.field("-n kept pods", "..env"), "FORCE"), false)
 
-	// Claims that were restored may have old data.
-	m.sh("kubectl -n kept annotate --overwrite pvc --all tenure.dev/claim=earlier")
-	m.awaitProblem("cell/main", "VolumesRestored", "snapshots")
+	// Claims that were restored may have old data. The survivor of the last loss is back from Git.
+	m.sh(`kubectl annotate cell main tenure.dev/survivor=tenure-main-2
+		kubectl -n kept annotate --overwrite pvc --all tenure.dev/claim=earlier`)
+	m.awaitProblem("cell/main", "VolumesRestored", "has counted before")
 	m.awaitField("-n kept pods -l tenure.dev/cell=main", ".items[*].metadata.name", "^$")
 	m.apply(object("Tenant", "load", ""))
 	m.awaitProblem("tenant/load", "CellNotFounded", "main")
