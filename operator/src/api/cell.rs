@@ -27,6 +27,10 @@ pub(crate) const NO_BACKUP: &str = "NoBackup";
 /// has left out.
 pub(crate) const INCOMPLETE_ANNOTATION: &str = "tenure.dev/restore-incomplete";
 
+/// Annotation of a `Cell`: folders of a backup, with commas between them. A `Tenant` may begin
+/// empty in this cell although they have its data. A later loss leaves another folder.
+pub(crate) const GIVEN_UP_ANNOTATION: &str = "tenure.dev/given-up-folders";
+
 /// Where the cell runs.
 #[derive(Clone, Debug, CustomResource, Deserialize, KubeSchema, Serialize)]
 #[kube(group = "tenure.dev", version = "v1alpha1", kind = "Cell", category = "tenure")]

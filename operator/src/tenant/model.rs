@@ -342,8 +342,13 @@ fn no_empty_store_is_made_beside_a_lost_tenant_in_a_backup() {
     assert_eq!(outcome(&TenantFacts { source_name: Some("old".into()), ..facts.clone() }), "Place(\"a\")");
     let unserved = LostTenants { states: Vec::new(), unread: Some("away".into()) };
     assert_eq!(outcome(&TenantFacts { unserved, ..facts.clone() }), "BackupUnread");
-    facts.cells[0].begins_empty = true;
+    facts.cells[0].given_up = vec!["folder".into()];
     assert_eq!(outcome(&facts), "Place(\"a\")");
+
+    // The choice has stayed in Git, and the tenant that began empty is lost too.
+    facts.unserved.states.push(KnownState { cell: None, folder: "later".into(), stay: Default::default() });
+    let TenantStep::Refuse(problem) = next_step(&TenantFacts { has_all_cells: true, ..facts }) else { panic!() };
+    assert!(problem.message.contains("given-up-folders=folder,later"), "{}", problem.message);
 }
 
 #[test]

@@ -17,10 +17,11 @@ use tenure_provisioner::fleet::member_problems::DiskRoom;
 use tenure_provisioner::fleet::placement::{CellLoad, Order, least_loaded, with_backup_if_any, with_room_if_any};
 use tenure_provisioner::output::{moment, shell_word};
 
-use crate::api::cell::INCOMPLETE_ANNOTATION;
+use crate::api::cell::{GIVEN_UP_ANNOTATION, INCOMPLETE_ANNOTATION};
 use crate::api::tenant::{DeletionPolicy, NAME_ANNOTATION, NEW_ANNOTATION};
 use crate::jobs::TenantWork;
 use crate::kept::KEPT_MAP;
+use crate::objects::AS_PERSON;
 use crate::problem::Problem;
 use crate::reason::Reason;
 use crate::unserved::LostTenants;
@@ -72,8 +73,8 @@ pub(super) struct CellFacts {
     pub(super) is_new: bool,
     /// Its restore was given up, so its backup may have more than it does.
     pub(super) is_incomplete: bool,
-    /// Its `bootstrap.source` is `Empty`, so the tenants of earlier backups are given up.
-    pub(super) begins_empty: bool,
+    /// The folders of a backup whose lost tenants may begin empty in it.
+    pub(super) given_up: Vec<String>,
     /// `spec.cell` names it, or else `cellSelector` matches it.
     pub(super) is_selected: bool,
     pub(super) drains: bool,
@@ -234,11 +235,10 @@ fn place_unless_lost(facts: &TenantFacts) -> Result<TenantStep, Problem> {
 /// Decides for an object whose data no cell has.
 fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     let cell = choose(facts, None)?;
-    if facts.cell(&cell).is_some_and(|cell| cell.begins_empty) {
-        return Ok(TenantStep::Place(cell));
-    }
+    let mut given_up = facts.cell(&cell).map(|cell| cell.given_up.clone()).unwrap_or_default();
 
-    let is_meant = |state: &&KnownState| Some(&state.stay.name) != facts.source_name.as_ref();
+    let is_meant =
+        |state: &&KnownState| Some(&state.stay.name) != facts.source_name.as_ref() && !given_up.contains(&state.folder);
     let Some(KnownState { folder, stay, .. }) = facts.unserved.states.iter().find(is_meant) else {
         let Some(why) = &facts.unserved.unread else { return Ok(TenantStep::Place(cell)) };
         let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
@@ -246,10 +246,13 @@ fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
         return Err(Problem::new(Reason::BackupUnread, message));
     };
 
+    given_up.push(folder.clone());
+    let annotation = shell_word(&format!("{GIVEN_UP_ANNOTATION}={}", given_up.join(",")));
     let message = format!(
         "no Cell serves this Tenant's data, which the backup's folder {folder} has as {name} until {until}: add or \
          restore the Cell of that folder, run tenurectl tenant undelete {name} --cell {cell}, or give the Tenant \
-         another name",
+         another name. To let all Tenants of that folder begin empty, run kubectl annotate --overwrite cell {cell} \
+         {annotation} {AS_PERSON}",
         name = stay.name,
         until = moment(stay.until_seconds * 1_000),
     );

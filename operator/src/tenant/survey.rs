@@ -17,8 +17,7 @@ use tenure_provisioner::output;
 use super::plan::{CellFacts, HeldTenant, TenantFacts};
 use super::source::source_object;
 use crate::api::amount::{check_within, limits_of};
-use crate::api::cell::{CellObject, FOUNDED, INCOMPLETE_ANNOTATION, WantedCapacity};
-use crate::api::managed::BootstrapSource;
+use crate::api::cell::{CellObject, FOUNDED, GIVEN_UP_ANNOTATION, INCOMPLETE_ANNOTATION, WantedCapacity};
 use crate::api::schema::short_hash;
 use crate::api::tenant::{
     NAME_ANNOTATION, NAMESPACE_LABEL, NEW_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus, uid_in,
@@ -146,8 +145,9 @@ impl TenantSurvey {
                 cell.status.as_ref().is_none_or(|of| of.members.is_empty() || is_false(&of.conditions, FOUNDED));
             facts.lacks_backup = cell.lacks_backup();
             facts.is_incomplete = cell.annotations().contains_key(INCOMPLETE_ANNOTATION);
-            let bootstrap = cell.spec.managed.as_ref().and_then(|managed| managed.bootstrap.as_ref());
-            facts.begins_empty = bootstrap.is_some_and(|from| from.source == BootstrapSource::Empty);
+            if let Some(folders) = cell.annotations().get(GIVEN_UP_ANNOTATION) {
+                facts.given_up = folders.split(',').map(|folder| folder.trim().to_string()).collect();
+            }
 
             let matches = selector.as_ref().map_or(true, |selector| selector.matches(cell.labels()));
             facts.is_selected = match &object.spec.cell {

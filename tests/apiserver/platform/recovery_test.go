@@ -3,6 +3,7 @@ package platform
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -167,6 +168,13 @@ func TestLostTenantInABackup(t *testing.T) {
 	c.tenant("other", "", "Active")
 	c.tenant("copy", fmt.Sprintf("source: {nameInCell: %s, revision: %d}", name, revision), "Active")
 	harness.Equal(t, "keys out of the lost cell's folder", c.keys(c.etcd("copy"), ""), "order")
+
+	// The folder is given up, and then wanted after all.
+	c.sh("%s", regexp.MustCompile("kubectl annotate .*").FindString(c.field("tenant/shop", `.status.conditions[?(@.type=="Ready")].message`)))
+	c.tenant("shop", "deletionPolicy: Delete", "Active")
+	c.sh("kubectl delete tenant shop --cascade=foreground; kubectl annotate cell west tenure.dev/given-up-folders-")
+	c.tenant("shop", "", "Lost")
+
 	c.sh("tenurectl tenant undelete %s --cell west", name)
 	c.awaitReason("tenant/shop", "Ready", "Active")
 	harness.Equal(t, "keys", c.keys(c.etcd("shop"), ""), "order")
