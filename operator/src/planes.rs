@@ -42,6 +42,8 @@ pub(crate) struct PlaneSetup {
     pub(crate) cleans_up: bool,
     /// The names of the Secrets that a restored cluster needs.
     pub(crate) secrets: Vec<String>,
+    /// Those that it needs only if they exist.
+    pub(crate) optional_secrets: Vec<String>,
 }
 
 impl PlaneSetup {
@@ -54,9 +56,14 @@ impl PlaneSetup {
 /// Its further volumes count too, because one may have the key that encrypts its objects.
 fn secrets_of(plane: &DynamicObject) -> Vec<String> {
     let own = IDENTITY_SECRETS.iter().map(|(suffix, _)| format!("{}-{suffix}", plane.name_any()));
+    own.chain(mounted_secrets(plane, false)).collect()
+}
+
+fn mounted_secrets(plane: &DynamicObject, are_optional: bool) -> Vec<String> {
     let volumes = plane.data["spec"]["controlPlane"]["deployment"]["additionalVolumes"].as_array();
-    let mounted = volumes.into_iter().flatten().filter_map(|volume| volume["secret"]["secretName"].as_str());
-    own.chain(mounted.map(str::to_string)).collect()
+    let sources = volumes.into_iter().flatten().map(|volume| &volume["secret"]);
+    let chosen = sources.filter(|source| source["optional"].as_bool().unwrap_or(false) == are_optional);
+    chosen.filter_map(|source| source["secretName"].as_str()).map(str::to_string).collect()
 }
 
 /// Reads a switch as Go does.
@@ -95,6 +102,7 @@ fn setup_in(plane: &DynamicObject, title: &str) -> PlaneSetup {
         wanted_store: plane.data["spec"]["dataStore"].as_str().unwrap_or_default().to_string(),
         cleans_up: plane.annotations().get(CLEANUP_ANNOTATION).is_some_and(|value| is_true(value)),
         secrets: secrets_of(plane),
+        optional_secrets: mounted_secrets(plane, true),
     }
 }
 

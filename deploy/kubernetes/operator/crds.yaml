@@ -1453,11 +1453,12 @@ spec:
                     cause:
                       description: |-
                         Replaced: a Secret was created anew with other content. Rotated: a Secret was changed.
-                        Unreadable: the operator could not open what was saved.
+                        Unreadable: the operator could not open what was saved. Discarded: a person chose others.
                       enum:
                       - Replaced
                       - Rotated
                       - Unreadable
+                      - Discarded
                       type: string
                     id:
                       description: The Tenant's annotation tenure.dev/secrets=restore-ID brings these Secrets back.

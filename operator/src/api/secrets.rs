@@ -76,7 +76,7 @@ pub(crate) struct FormerSecrets {
     /// The Tenant's annotation tenure.dev/secrets=restore-ID brings these Secrets back.
     pub(crate) id: String,
     /// Replaced: a Secret was created anew with other content. Rotated: a Secret was changed.
-    /// Unreadable: the operator could not open what was saved.
+    /// Unreadable: the operator could not open what was saved. Discarded: a person chose others.
     pub(crate) cause: FormerCause,
     /// When other content was saved in their place.
     pub(crate) time: Time,
@@ -87,6 +87,7 @@ pub(crate) enum FormerCause {
     Replaced,
     Rotated,
     Unreadable,
+    Discarded,
 }
 
 /// A person's word on the saved Secrets of one id.

@@ -24,7 +24,7 @@ use crate::api::secrets::{FormerCause, FormerSecrets, SECRETS_ANNOTATION, Secret
 use crate::context::set_condition;
 use crate::keyring::{self, KEPT_SEALING_KEYS};
 use crate::link::CellLink;
-use crate::objects::delete;
+use crate::objects::{AS_PERSON, delete};
 use crate::planes::{PLANE_KIND, setup_of};
 use crate::problem::Problem;
 use crate::reason::Reason;
@@ -151,7 +151,7 @@ async fn restore_chosen(scope: &TenantScope<'_>, vault: &mut Vault<'_>) -> Resul
 
     // Afterwards no record has the id, so the choice is spent.
     let record = vault.read().await?;
-    vault.write(&record, &wanted).await?;
+    vault.write_chosen(&record, &wanted).await?;
     vault.forget(&id).await
 }
 
@@ -245,7 +245,9 @@ async fn save_wanted(
         }
     }
 
-    if let Some(change) = vault.update(&record, &wanted).await? {
+    if record.secrets.is_ok() && is_given_up(scope, &record) {
+        vault.write_chosen(&record, &wanted).await?;
+    } else if let Some(change) = vault.update(&record, &wanted).await? {
         announce(scope, &record, change).await;
     }
     let formers = vault.formers().await?;
@@ -260,7 +262,7 @@ async fn save_wanted(
         return Ok(Saving::NothingYet);
     }
     if deleted.is_empty() {
-        return Ok(Saving::Done(with_formers(scope, &formers)));
+        return Ok(Saving::Done(with_formers(scope, vault, &formers, &wanted).await?));
     }
 
     let restore = command(scope, SecretsChoice::Restore(vault.read().await?.id()));
@@ -311,22 +313,45 @@ async fn announce(scope: &TenantScope<'_>, old: &Record, Change { cause, names }
                            The unreadable ones are kept, as status.formerSecrets shows";
             (EventType::Warning, "SecretsSealedAgain", message.to_string())
         }
+        FormerCause::Discarded => return,
     };
     scope.operator.event(&scope.object, severity, reason, &message).await;
 }
 
-/// Returns the message of a true condition. It tells of the last replacement, because an event
-/// expires.
-fn with_formers(scope: &TenantScope<'_>, formers: &[FormerSecrets]) -> String {
+/// Returns the message of a true condition. It tells of replacements until a person has chosen,
+/// because an event expires.
+async fn with_formers(
+    scope: &TenantScope<'_>,
+    vault: &mut Vault<'_>,
+    formers: &[FormerSecrets],
+    present: &SavedSecrets,
+) -> Result<String, Problem> {
     let saved = "the tenant has the Secrets of status.savedSecrets";
-    let Some(last) = formers.iter().rfind(|former| former.cause == FormerCause::Replaced) else { return saved.into() };
+    let only = match vault::open_replacements(formers)[..] {
+        [] => return Ok(saved.into()),
+        [only] => only,
+        // Only a person knows which of the contents the nodes trust.
+        [first, .., last] => {
+            return Ok(format!(
+                "{saved}. Some were replaced more than once, from {} to {}: status.formerSecrets lists what is kept, \
+                 and docs/operations/saved-secrets.md says how to choose",
+                first.time.0, last.time.0
+            ));
+        }
+    };
 
-    let restore = command(scope, SecretsChoice::Restore(last.id.clone()));
-    format!(
-        "{saved}. One was replaced at {}, and status.formerSecrets lists what is kept: to go back to before that \
-         replacement, run {restore}",
-        last.time.0
-    )
+    let former = vault.read_former(&only.id).await?.and_then(|former| former.secrets.ok()).unwrap_or_default();
+    let names = vault::differing(&former, present).join(", ");
+    if names.is_empty() {
+        return Ok(saved.into());
+    }
+
+    let restore = command(scope, SecretsChoice::Restore(only.id.clone()));
+    Ok(format!(
+        "{saved}. One was replaced at {}. If that was a mistake, give the Secret {names:.200} the content from before \
+         that time: run {restore}",
+        only.time.0
+    ))
 }
 
 fn question(scope: &TenantScope<'_>, record: &Record, differing: &[String]) -> Problem {
@@ -362,7 +387,8 @@ fn unreadable_former(scope: &TenantScope<'_>, id: &str, error: &SealError) -> Pr
 fn command(scope: &TenantScope<'_>, choice: SecretsChoice) -> String {
     let namespace = scope.object.namespace().unwrap_or_default();
     let name = scope.object.name_any();
-    format!("kubectl -n {namespace} annotate --overwrite tenants.tenure.dev {name} {SECRETS_ANNOTATION}={choice}")
+    let annotation = format!("{SECRETS_ANNOTATION}={choice}");
+    format!("kubectl -n {namespace} annotate --overwrite tenants.tenure.dev {name} {annotation} {AS_PERSON}")
 }
 
 /// Returns the Secrets of the planes that use the tenant.
@@ -384,6 +410,10 @@ async fn names_of_planes(scope: &TenantScope<'_>, tenant: &api::Tenant) -> Resul
         }
         if let Some(plane) = setup_of(scope.operator, title).await? {
             names.extend(plane.secrets);
+            for name in plane.optional_secrets {
+                let found = scope.operator.api_beside::<Secret>(&scope.object).get_metadata_opt(&name).await?;
+                names.extend(found.map(|_| name));
+            }
         }
     }
     Ok(names)

@@ -39,12 +39,17 @@ const RECORD_BYTES_MAX: usize = 768 << 10;
 /// CA that the nodes trust if a host keeps making new ones.
 const FORMER_RECORDS_MAX: usize = 8;
 
-/// Annotations are left out, because those of a token make Kubernetes fill the Secret.
+/// Helm installs no release over a Secret that lacks these annotations.
+const HELM_PREFIX: &str = "meta.helm.sh/";
+
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
 pub(super) struct SavedSecret {
     #[serde(rename = "type")]
     type_: Option<String>,
     labels: BTreeMap<String, String>,
+    /// Only those of Helm, because those of a token make Kubernetes fill the Secret.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    annotations: BTreeMap<String, String>,
     data: BTreeMap<String, ByteString>,
     /// Tells a rotation from a replacement. Version 0.5.0 saves none.
     uid: Option<String>,
@@ -108,26 +113,41 @@ impl Vault<'_> {
             return Ok(None);
         }
 
-        // Only UIDs are new, so all is saved also in a tenant that refuses writes.
+        // Only UIDs or annotations are new, so all is saved also in a tenant that refuses writes.
         match self.write(old, wanted).await {
             Err(problem) if problem.reason == Reason::CellRefused => Ok(None),
             written => written,
         }
     }
 
-    /// Writes the record, which gets another id by that.
-    pub(super) async fn write(&mut self, old: &Record, wanted: &SavedSecrets) -> Result<Option<Change>, Problem> {
-        let sealed = self.seal(wanted)?;
+    /// Writes the Secrets that a person has chosen in place of the record's.
+    pub(super) async fn write_chosen(&mut self, old: &Record, wanted: &SavedSecrets) -> Result<(), Problem> {
+        let cause = change_of(old.secrets.as_ref().ok(), wanted).map(|_| FormerCause::Discarded);
+        self.replace(old, wanted, cause).await
+    }
+
+    async fn write(&mut self, old: &Record, wanted: &SavedSecrets) -> Result<Option<Change>, Problem> {
         let change = change_of(old.secrets.as_ref().ok(), wanted);
-        if let Some(change) = &change {
-            self.keep(old, change.cause).await?;
+        self.replace(old, wanted, change.as_ref().map(|change| change.cause)).await?;
+        Ok(change)
+    }
+
+    /// Writes the record, which gets another id by that. With a cause it keeps the old one.
+    async fn replace(
+        &mut self,
+        old: &Record,
+        wanted: &SavedSecrets,
+        cause: Option<FormerCause>,
+    ) -> Result<(), Problem> {
+        let sealed = self.seal(wanted)?;
+        if let Some(cause) = cause {
+            self.keep(old, cause).await?;
         }
         if self.has_old_key(old) {
             self.seal_formers_again().await?;
         }
 
-        stored_keys::replace(self.link, &self.tenant.name, RECORD_KEY, &old.stored, Some(sealed)).await?;
-        Ok(change)
+        stored_keys::replace(self.link, &self.tenant.name, RECORD_KEY, &old.stored, Some(sealed)).await
     }
 
     /// Deletes a former record, if there is one of this id.
@@ -221,19 +241,34 @@ impl SavedSecret {
     pub(super) fn of(secret: Secret) -> Self {
         let Secret { type_, data, metadata, .. } = secret;
         let labels = metadata.labels.unwrap_or_default();
-        SavedSecret { type_, labels, data: data.unwrap_or_default(), uid: metadata.uid }
+        let mut annotations = metadata.annotations.unwrap_or_default();
+        annotations.retain(|name, _| name.starts_with(HELM_PREFIX));
+        SavedSecret { type_, labels, annotations, data: data.unwrap_or_default(), uid: metadata.uid }
     }
 
     pub(super) fn to_object(&self, name: &str) -> Secret {
         let mut secret = Secret { type_: self.type_.clone(), data: Some(self.data.clone()), ..Secret::default() };
         secret.metadata.name = Some(name.to_string());
         secret.metadata.labels = Some(self.labels.clone());
+        secret.metadata.annotations = Some(self.annotations.clone());
         secret
     }
 
     pub(super) fn is_content_of(&self, secret: &Secret) -> bool {
         secret.data.as_ref().map_or(self.data.is_empty(), |data| *data == self.data)
     }
+}
+
+/// Returns the replacements that no later choice of a person has answered, the oldest first.
+pub(super) fn open_replacements(formers: &[FormerSecrets]) -> Vec<&FormerSecrets> {
+    let since_choice = formers.rsplit(|former| former.cause == FormerCause::Discarded).next().unwrap_or_default();
+    since_choice.iter().filter(|former| former.cause == FormerCause::Replaced).collect()
+}
+
+/// Returns the Secrets that have other content in a former record than they have now.
+pub(super) fn differing<'a>(former: &'a SavedSecrets, present: &SavedSecrets) -> Vec<&'a str> {
+    let differs = |(name, old): &(&String, &SavedSecret)| present.get(*name).is_none_or(|new| new.data != old.data);
+    former.iter().filter(differs).map(|(name, _)| name.as_str()).collect()
 }
 
 fn key_of_former(id: &str) -> String {
@@ -337,6 +372,28 @@ mod tests {
 
         let numbers = Vec::from_iter(formers.iter().map(|former| former.id.parse::<usize>().unwrap()));
         assert_eq!(numbers, [0, 14, 15, 16, 17, 18, 19, 20, 21, 94, 95, 96, 97, 98, 99, 100]);
+    }
+
+    #[test]
+    fn a_choice_answers_all_earlier_replacements() {
+        use FormerCause::{Discarded, Replaced, Rotated};
+        for (causes, wanted) in [
+            (vec![Replaced, Rotated], 1),
+            (vec![Replaced, Replaced], 2),
+            (vec![Replaced, Discarded], 0),
+            (vec![Replaced, Discarded, Replaced], 1),
+        ] {
+            let formers = Vec::from_iter(causes.iter().map(|cause| former(0, *cause)));
+            assert_eq!(open_replacements(&formers).len(), wanted, "{causes:?}");
+        }
+    }
+
+    #[test]
+    fn a_secret_returns_with_the_annotations_of_helm_alone() {
+        let annotations = json!({ "meta.helm.sh/release-name": "a", "kubernetes.io/service-account.name": "b" });
+        let secret = serde_json::from_value(json!({ "metadata": { "annotations": annotations } })).unwrap();
+        let saved: SavedSecret = serde_json::from_value(json!(SavedSecret::of(secret))).unwrap();
+        assert_eq!(json!(saved.to_object("a").metadata.annotations), json!({ "meta.helm.sh/release-name": "a" }));
     }
 
     #[test]

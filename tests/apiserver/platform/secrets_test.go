@@ -38,6 +38,12 @@ func (c customer) awaitKept(causes string) {
 	c.awaitField("tenant/shop", ".status.formerSecrets[*].cause", "^"+causes+"$")
 }
 
+// awaitNoAdvice waits until the condition has no command.
+func (c customer) awaitNoAdvice() {
+	c.t.Helper()
+	c.awaitField("tenant/shop", `.status.conditions[?(@.type=="SecretsSaved")].message`, "status.savedSecrets$")
+}
+
 func (c customer) awaitWarning(reason string) {
 	c.t.Helper()
 	c.awaitField("events --field-selector type=Warning,reason="+reason, ".items[*].reason", reason)
@@ -66,12 +72,13 @@ func TestSecretDiffersAtAnAdoption(t *testing.T) {
 	c.obey("=restore-")
 	c.awaitReason("tenant/shop", "Ready", "Active")
 	c.awaitCA("trusted")
-	c.awaitKept("Replaced")
+	c.awaitKept("Discarded")
+	c.awaitNoAdvice()
 	c.awaitUnsavedInCheck(false)
 
 	// The annotation is still there, and does not undo the host's rotation.
 	c.sh(`kubectl patch secret shop-ca -p '{"stringData": {"key": "rotated"}}'`)
-	c.awaitKept("Replaced Rotated")
+	c.awaitKept("Discarded Rotated")
 	c.awaitCA("rotated")
 
 	c.sh("kubectl delete tenant shop")
@@ -79,7 +86,8 @@ func TestSecretDiffersAtAnAdoption(t *testing.T) {
 	c.tenant("shop", savingCA, "SecretsDiffer")
 	c.obey("=accept-")
 	c.awaitReason("tenant/shop", "Ready", "Active")
-	c.awaitKept("Replaced Rotated Replaced")
+	c.awaitKept("Discarded Rotated Discarded")
+	c.awaitNoAdvice()
 	c.awaitCA("wanted")
 
 	// Every content that the Secret has had can be brought back.
@@ -98,7 +106,7 @@ func TestSecretIsReplacedBesideItsTenant(t *testing.T) {
 	c.awaitField("tenant/shop", `.status.conditions[?(@.type=="SecretsSaved")]['status','message']`, "^True .*shop-ca is deleted")
 	c.obeyCondition("SecretsSaved", "=restore-")
 	c.awaitCA("trusted")
-	c.awaitField("tenant/shop", `.status.conditions[?(@.type=="SecretsSaved")].message`, "status.savedSecrets$")
+	c.awaitNoAdvice()
 
 	c.makeCA("made-anew")
 	c.awaitWarning("SecretReplaced")
@@ -117,6 +125,14 @@ func TestSecretIsReplacedBesideItsTenant(t *testing.T) {
 
 	c.obeyCondition("SecretsSaved", "=restore-")
 	c.awaitCA("trusted")
+	c.awaitKept("Discarded")
+	c.awaitNoAdvice()
+
+	// No node has trusted the content from between two accidents.
+	c.makeCA("second")
+	c.awaitKept("Discarded Replaced")
+	c.makeCA("third")
+	c.awaitField("tenant/shop", `.status.conditions[?(@.type=="SecretsSaved")].message`, "more than once.*how to choose$")
 }
 
 func TestSealingKeyIsLost(t *testing.T) {
