@@ -214,7 +214,7 @@ pub(crate) struct AfterErasure {
     pub(crate) revision: i64,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub(crate) enum ErasureAction {
     Restore,
     BeginEmpty,

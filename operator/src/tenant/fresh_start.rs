@@ -13,8 +13,8 @@
 //! the labels by which a `source` or an adoption would find it.
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::ResourceExt as _;
 use kube::api::ListParams;
+use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::PROTECTED_LABEL;
@@ -22,7 +22,7 @@ use tenure_provisioner::transfer::Silent;
 use tenure_provisioner::transfer::moves::forwarding::delete_everywhere;
 
 use super::data_store::{DataStore, secret_names};
-use super::plane_record::relabel;
+use super::plane_record::{PlaneRecord, relabel};
 use super::steps::TenantScope;
 use super::suspension::is_by_administrator;
 use crate::api::cell::CellObject;
@@ -31,6 +31,7 @@ use crate::api::secrets::WantedSecret;
 use crate::api::tenant::{FormerTenant, NAME_LABEL, NAMESPACE_LABEL, TenantObject};
 use crate::link::CellLink;
 use crate::objects::{OWNER_LABEL, Owner as _, delete_own, is_owned, merge};
+use crate::planes::{IDENTITY_SECRETS, setup_of};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
@@ -59,9 +60,11 @@ pub(super) async fn begin(
     scope: &mut TenantScope<'_>,
     link: &mut CellLink,
     former: &api::Tenant,
+    record: &PlaneRecord,
     erasure: i64,
 ) -> Result<(), Problem> {
     check_may_go(scope, former)?;
+    check_identity_is_gone(scope, record).await?;
 
     // The upkeep sets limits and labels. Until then no other object can take it for its data.
     let name = successor_name(&scope.object, &former.name, erasure);
@@ -101,6 +104,35 @@ fn check_may_go(scope: &TenantScope<'_>, former: &api::Tenant) -> Result<(), Pro
         return Ok(());
     };
     Err(Problem::new(Reason::Erased, format!("BeginEmpty would delete a tenant that {remedy}")))
+}
+
+/// Refuses while a Secret of the former plane is left, because Kamaji gives any Secret of that name
+/// to the next plane. Kubernetes collects none that was restored, or has lost its owner.
+async fn check_identity_is_gone(scope: &TenantScope<'_>, record: &PlaneRecord) -> Result<(), Problem> {
+    // A plane of that name which runs in another DataStore needs its Secrets.
+    let store = scope.status.data_store_name.as_deref().unwrap_or_default();
+    if setup_of(scope.operator, &record.title).await?.is_some_and(|plane| plane.is_outside(store)) {
+        return Ok(());
+    }
+
+    let (namespace, plane) = record.title.split_once('/').unwrap_or_default();
+    let secrets = Api::<Secret>::namespaced(scope.operator.client.clone(), namespace);
+
+    let mut left = Vec::new();
+    for (suffix, _) in IDENTITY_SECRETS {
+        let found = secrets.get_metadata_opt(&format!("{plane}-{suffix}")).await?;
+        left.extend(found.map(|secret| secret.name_any()));
+    }
+    if left.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!(
+        "BeginEmpty waits, because the next control plane would get the former one's CA, which its old nodes and \
+         kubeconfigs trust: run kubectl -n {namespace} delete secret {}",
+        left.join(" ")
+    );
+    Err(Problem::new(Reason::Erased, message))
 }
 
 /// Deletes the former tenant, if there is one, and frees the names that the successor needs.

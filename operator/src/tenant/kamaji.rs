@@ -65,11 +65,11 @@ pub(super) async fn offer(
         Some(store) => plane_fate::follow(scope, link, tenant, &store.name).await?,
         None => PlaneFate::Usual,
     };
-    let (is_offered, is_erased, of_fate) = match fate {
+    let (is_offered, is_gone, of_fate) = match fate {
         PlaneFate::Usual => (true, false, None),
         PlaneFate::Left(problem) => (false, false, problem),
-        PlaneFate::Erased { problem, .. } if problem.reason == Reason::Outdated => return Err(problem),
-        PlaneFate::Erased { problem, is_deleting } => (is_deleting, true, Some(problem)),
+        PlaneFate::Gone { problem, .. } if problem.reason == Reason::Outdated => return Err(problem),
+        PlaneFate::Gone { problem, is_deleting } => (is_deleting, true, Some(problem)),
     };
 
     let status = scope.status.kamaji.get_or_insert_default();
@@ -86,8 +86,8 @@ pub(super) async fn offer(
             && status.data_store_schema.as_ref().is_some_and(|schema| *schema != plane.schema)
     });
 
-    // What a dying plane has written after the erasure is no data.
-    let checked = if is_erased {
+    // What a plane has left behind is no data for the next one.
+    let checked = if is_gone {
         Ok(None)
     } else {
         plane_data::check(operator, link, tenant, plane.as_ref(), old_fence.is_some(), status).await
@@ -99,7 +99,7 @@ pub(super) async fn offer(
     };
 
     let ca = own_ca(scope, &tenant.trusted_ca_pem).await?;
-    let is_shut = scope.status.suspended_by != Some(Suspender::Nobody) || would_begin_empty || is_erased;
+    let is_shut = scope.status.suspended_by != Some(Suspender::Nobody) || would_begin_empty || is_gone;
     let fence = if is_shut { Some(fence(scope, old_fence.as_ref()).await?) } else { None };
     if old_fence.is_some() {
         delete_stand_in(link, &scope.object).await?;

@@ -4,8 +4,8 @@
 //! The keys are *erased* if the recorded plane is gone, and its witness is gone or younger
 //! (`plane_record`). They are *old* once the plane has lived in another DataStore.
 //!
-//! What must hold: only a person lets another plane begin on erased or old keys, and a choice
-//! counts for one erasure.
+//! What must hold: only a person lets another plane or customer begin on erased or old keys, and a
+//! choice counts for one erasure.
 
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -24,11 +24,12 @@ use super::{fresh_start, source, stored_keys};
 use crate::api::tenant::{AfterErasure, ErasureAction};
 use crate::context::set_condition;
 use crate::link::CellLink;
+use crate::objects::AS_PERSON;
 use crate::planes::{CLEANUP_ANNOTATION, IDENTITY_SECRETS, PlaneSetup, setup_of};
 use crate::problem::Problem;
 use crate::reason::Reason;
 
-const PLANE_LEFT: &str = "PlaneLeft";
+pub(super) const PLANE_LEFT: &str = "PlaneLeft";
 
 /// Stands for the revision before an erasure, while no search has found that.
 const UNKNOWN_REVISION: i64 = 0;
@@ -38,8 +39,9 @@ pub(super) enum PlaneFate {
     Usual,
     /// The plane has migrated away. The problem says why it may not come back yet.
     Left(Option<Problem>),
-    /// Kamaji must still get in if `is_deleting`, or the deletion of a plane would never end.
-    Erased { problem: Problem, is_deleting: bool },
+    /// The plane is gone, and its keys are erased or old. Kamaji must still get in if
+    /// `is_deleting`, or the deletion of a plane would never end.
+    Gone { problem: Problem, is_deleting: bool },
 }
 
 /// Finds the fate, records it, and carries out a person's choice. `store` is the DataStore's name.
@@ -84,6 +86,9 @@ async fn follow_recorded(
     let has_left = tenant.labels.contains_key(LEFT_LABEL);
     let is_back = namesake.as_ref().is_some_and(|plane| plane.store == store);
 
+    if has_left && plane.is_none() {
+        return Ok(after_leaving_for_good(scope, link, tenant, &record).await);
+    }
     if has_left && !is_back {
         return Ok(after_leaving(scope, tenant, &record, namesake.as_ref(), store));
     }
@@ -96,7 +101,7 @@ async fn follow_recorded(
         if record.birth.is_none() {
             match find_birth(link, tenant, &record).await {
                 Ok(birth) => record.birth = birth,
-                Err(problem) => return Ok(PlaneFate::Erased { problem, is_deleting }),
+                Err(problem) => return Ok(PlaneFate::Gone { problem, is_deleting }),
             }
             if record.birth.is_none() {
                 return after_no_start(scope, link, tenant, store, plane).await;
@@ -111,7 +116,7 @@ async fn follow_recorded(
     // The keys are back, by the operator or by tenurectl.
     if tenant.labels.contains_key(ERASED_LABEL) {
         if let Err(problem) = return_identity(scope, link, tenant, &record).await {
-            return Ok(PlaneFate::Erased { problem, is_deleting: false });
+            return Ok(PlaneFate::Gone { problem, is_deleting: false });
         }
         record.since = revision_of(tenant);
         relabel(link, tenant, &record.labels(), &[ERASED_LABEL]).await?;
@@ -165,12 +170,7 @@ fn after_leaving(
     namesake: Option<&PlaneSetup>,
     store: &str,
 ) -> PlaneFate {
-    let stale = format!(
-        "{} has migrated away, so the tenant's keys are old, and objects that were deleted since would return. To let \
-         a plane use them all the same, run tenurectl tenant labels {} {PLANE_LABEL}- {LEFT_LABEL}-",
-        record.title, tenant.name
-    );
-    set_condition(&scope.object, &mut scope.status.conditions, (PLANE_LEFT, true), "Migrated", &stale);
+    let stale = report_left(scope, tenant, record);
 
     let Some(plane) = namesake.filter(|plane| plane.wanted_store == store) else { return PlaneFate::Left(None) };
     let is_migrating = plane.is_outside(store);
@@ -184,10 +184,67 @@ fn after_leaving(
     let (namespace, name) = plane.title.split_once('/').unwrap_or_default();
     let message = format!(
         "the migration of {} waits, because the tenant has that plane's old keys, and objects that were deleted since \
-         would return: run kubectl -n {namespace} annotate --overwrite tenantcontrolplane {name} {CLEANUP_ANNOTATION}=true",
+         would return: run kubectl -n {namespace} annotate --overwrite tenantcontrolplane {name} \
+         {CLEANUP_ANNOTATION}=true {AS_PERSON}",
         plane.title
     );
     PlaneFate::Left(Some(Problem::new(Reason::OldKeys, message)))
+}
+
+/// Sets the condition of a tenant with old keys, and returns its message.
+fn report_left(scope: &mut TenantScope<'_>, tenant: &api::Tenant, record: &PlaneRecord) -> String {
+    let stale = format!(
+        "{} has migrated away, so the tenant's keys are old, and objects that were deleted since would return. To let \
+         a plane of the same customer use them all the same, run tenurectl tenant labels {} {PLANE_LABEL}- \
+         {LEFT_LABEL}-",
+        record.title, tenant.name
+    );
+    set_condition(&scope.object, &mut scope.status.conditions, (PLANE_LEFT, true), "Migrated", &stale);
+    stale
+}
+
+/// Kamaji erases nothing here when it deletes a plane that has migrated away. So the next customer
+/// of that name would find the former one's objects and Secrets.
+async fn after_leaving_for_good(
+    scope: &mut TenantScope<'_>,
+    link: &mut CellLink,
+    tenant: &api::Tenant,
+    record: &PlaneRecord,
+) -> PlaneFate {
+    let stale = report_left(scope, tenant, record);
+    let number = number_of(tenant, record, UNKNOWN_REVISION);
+
+    let done = if choice_for(scope, number) == Some(ErasureAction::BeginEmpty) {
+        fresh_start::begin(scope, link, tenant, record, number).await
+    } else {
+        let message = format!(
+            "no client gets in, because the tenant has the data of a control plane that is gone. {stale}; to delete \
+             the tenant and begin empty with a new one, run {}",
+            command_for(scope, ErasureAction::BeginEmpty, number)
+        );
+        Err(Problem::new(Reason::OldKeys, message))
+    };
+    PlaneFate::Gone { problem: problem_of(done), is_deleting: false }
+}
+
+/// Returns what a person has chosen for the erasure of this number.
+fn choice_for(scope: &TenantScope<'_>, number: i64) -> Option<ErasureAction> {
+    let choice = scope.object.spec.kamaji.as_ref()?.after_erasure.as_ref()?;
+    let may_act = choice.revision == number && scope.object.metadata.deletion_timestamp.is_none();
+    may_act.then_some(choice.action)
+}
+
+fn command_for(scope: &TenantScope<'_>, action: ErasureAction, number: i64) -> String {
+    let namespace = scope.object.namespace().unwrap_or_default();
+    let name = scope.object.name_any();
+    let choice = AfterErasure { action, revision: number };
+    let patch = shell_word(&json!({ "spec": { "kamaji": { "afterErasure": choice } } }).to_string());
+    format!("kubectl -n {namespace} patch tenants.tenure.dev {name} --type=merge -p {patch} {AS_PERSON}")
+}
+
+/// A choice that is carried out needs another look at the tenant.
+fn problem_of(done: Result<(), Problem>) -> Problem {
+    done.err().unwrap_or_else(|| Problem::new(Reason::Outdated, "the tenant's keys have changed"))
 }
 
 /// Puts the saved Secrets back, and refuses to go on with other ones than the cluster has had.
@@ -249,19 +306,15 @@ async fn after_erasure(
     }
 
     let number = number_of(tenant, record, revision);
-    let choice = scope.object.spec.kamaji.as_ref().and_then(|offer| offer.after_erasure.as_ref());
-    let choice = choice.filter(|choice| choice.revision == number);
-    let may_act = !is_deleting && scope.object.metadata.deletion_timestamp.is_none();
-    let done = match choice.map(|choice| choice.action) {
-        Some(ErasureAction::Restore) if may_act && revision != UNKNOWN_REVISION => go_back(scope, link, revision).await,
-        Some(ErasureAction::BeginEmpty) if may_act => fresh_start::begin(scope, link, tenant, number).await,
-        Some(_) | None => {
+    let done = match choice_for(scope, number).filter(|_| !is_deleting) {
+        Some(ErasureAction::Restore) if revision != UNKNOWN_REVISION => go_back(scope, link, revision).await,
+        Some(ErasureAction::BeginEmpty) => fresh_start::begin(scope, link, tenant, record, number).await,
+        Some(ErasureAction::Restore) | None => {
             Err(Problem::new(Reason::Erased, question(scope, link, tenant, record, revision, found.err())))
         }
     };
 
-    let problem = done.err().unwrap_or_else(|| Problem::new(Reason::Outdated, "the tenant's keys have changed"));
-    Ok(PlaneFate::Erased { problem, is_deleting })
+    Ok(PlaneFate::Gone { problem: problem_of(done), is_deleting })
 }
 
 /// Returns the number by which a choice names this erasure and no later one. The revisions of a
@@ -345,13 +398,7 @@ fn question(
     revision: i64,
     failure: Option<Problem>,
 ) -> String {
-    let namespace = scope.object.namespace().unwrap_or_default();
-    let name = scope.object.name_any();
-    let choose = |action: ErasureAction| {
-        let choice = AfterErasure { action, revision: number_of(tenant, record, revision) };
-        let patch = json!({ "spec": { "kamaji": { "afterErasure": choice } } }).to_string();
-        format!("kubectl -n {namespace} patch tenants.tenure.dev {name} --type=merge -p {}", shell_word(&patch))
-    };
+    let choose = |action| command_for(scope, action, number_of(tenant, record, revision));
 
     let by_time = format!(
         "run tenurectl tenant restore {} --at TIME, with a time before the plane's deletion",
@@ -360,7 +407,7 @@ fn question(
     let way_back = if let Some(Problem { message, .. }) = failure {
         // The condition has room for the commands after it.
         format!(
-            "The search for the last revision is repeated, because it has failed: {message:.300}. To bring the cluster \
+            "The search for the last revision is repeated, because it has failed: {message:.270}. To bring the cluster \
              back, wait for it, or {by_time}"
         )
     } else if revision != UNKNOWN_REVISION {

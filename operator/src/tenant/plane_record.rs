@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::runtime::events::EventType;
 use tenure_admin_api::v1 as api;
-use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, PLANE_LABEL};
+use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, LEFT_LABEL, PLANE_LABEL};
 
 use super::steps::TenantScope;
 use super::stored_keys;
@@ -88,6 +88,16 @@ impl PlaneRecord {
 pub(super) async fn has_lost_witness(link: &mut CellLink, tenant: &api::Tenant) -> Result<bool, Problem> {
     match PlaneRecord::of(&tenant.labels) {
         Some(record) if record.birth.is_some() => Ok(!record.is_intact(link, tenant).await?),
+        Some(_) | None => Ok(false),
+    }
+}
+
+/// Returns whether a tenant has the old keys of a plane that has migrated away, and is gone now.
+pub(super) async fn is_forsaken(operator: &Operator, tenant: &api::Tenant) -> Result<bool, Problem> {
+    match PlaneRecord::of(&tenant.labels) {
+        Some(record) if tenant.labels.contains_key(LEFT_LABEL) => {
+            Ok(setup_of(operator, &record.title).await?.is_none_or(|plane| plane.uid != record.uid))
+        }
         Some(_) | None => Ok(false),
     }
 }

@@ -7,7 +7,8 @@ use tenure_provisioner::fleet::labels::ERASED_LABEL;
 use tenure_provisioner::fleet::space::{filler, is_full, is_mostly_history};
 
 use super::credentials::{self, CellReach};
-use super::plane_record::has_lost_witness;
+use super::plane_fate::PLANE_LEFT;
+use super::plane_record::{has_lost_witness, is_forsaken};
 use super::saved_secrets::{self, Replacing};
 use super::steps::TenantScope;
 use super::survey::TenantSurvey;
@@ -57,8 +58,8 @@ pub(super) async fn keep_up(scope: &mut TenantScope<'_>, survey: &TenantSurvey) 
     if scope.object.spec.kamaji.is_some() {
         tenant = suspension::read_again(&mut link, &tenant).await?;
     }
-    // The Secrets of an empty successor must not replace those of the erased plane.
-    let unsaved = if is_erased(&tenant) {
+    // The Secrets of an empty successor must not replace those of the former plane.
+    let unsaved = if is_erased(&tenant) || is_forsaken(scope.operator, &tenant).await? {
         saved_secrets::unmark(&mut link, &tenant).await;
         None
     } else {
@@ -130,8 +131,13 @@ async fn prepare(scope: &mut TenantScope<'_>, link: &mut CellLink, tenant: &api:
 
     let status = &scope.status;
     let is_new = scope.object.spec.save_secrets.is_some() && status.saved_secrets.is_none();
-    // The Secrets of an erased plane return only with its keys. This may be another customer.
-    if !is_new || status.secret_name.is_some() || is_erased(tenant) || has_lost_witness(link, tenant).await? {
+    let was_closed = status.conditions.iter().any(|condition| condition.type_ == PLANE_LEFT);
+    if !is_new || status.secret_name.is_some() && !was_closed {
+        return Ok(());
+    }
+
+    // The Secrets of a plane that is gone return only with its keys. This may be another customer.
+    if is_erased(tenant) || has_lost_witness(link, tenant).await? || is_forsaken(scope.operator, tenant).await? {
         return Ok(());
     }
 

@@ -76,7 +76,8 @@ func makingSecrets(content string) string {
 // createPlane does what Kamaji does: it keeps the Secrets that exist, and becomes their owner.
 func (c customer) createPlane(ca string) *clientv3.Client {
 	c.sh("%s", applying(`{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane, metadata: {name: shop},
-  spec: {dataStore: shop, dataStoreSchema: shop, dataStoreUsername: shop}}`))
+  spec: {dataStore: shop, dataStoreSchema: shop, dataStoreUsername: shop,
+    controlPlane: {deployment: {additionalVolumes: [{name: extra, secret: {secretName: absent, optional: true}}]}}}}`))
 	c.awaitDataStore("shop", true)
 	c.sh(`uid=$(kubectl get tenantcontrolplane shop -o jsonpath={.metadata.uid})
 		owner='{"apiVersion": "kamaji.clastix.io/v1alpha1", "kind": "TenantControlPlane", "name": "shop", "uid": "'$uid'"}'
@@ -130,6 +131,10 @@ func (c customer) obeyCondition(condition, word string) {
 	command := "kubectl [^;]*" + word + "[^;]*"
 	c.awaitField("tenant/shop", message, command)
 	c.sh("%s", regexp.MustCompile(command).FindString(c.field("tenant/shop", message)))
+
+	// Flux would remove these fields.
+	managers := c.sh("kubectl get tenant shop --ignore-not-found --show-managed-fields -o jsonpath='{..manager}'")
+	harness.Equal(c.t, "a choice belongs to kubectl", regexp.MustCompile("kubectl-(patch|annotate)").MatchString(managers), false)
 }
 
 // awaitCompaction writes a key, and waits until the cell has compacted all before it.
@@ -222,6 +227,51 @@ func TestPlaneMigratesAwayAndBack(t *testing.T) {
 	c.sh("%s", applying(`{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane, metadata: {name: shop}, spec: {dataStore: shop}}`))
 	c.awaitProblem("tenant/shop", "OldKeys", "tenure.dev/plane-left-")
 	c.awaitDataStore("shop", false)
+}
+
+// migrateAndLeave ends a customer whose control plane has moved to another DataStore, and creates
+// the next Tenant of that name.
+func (c customer) migrateAndLeave() {
+	c.put(c.createPlane("first-ca"), shopSystem)
+	c.awaitRecord()
+	c.sh(`kubectl patch tenantcontrolplane shop --type=merge -p '{"spec": {"dataStore": "etcd"}, "status": {"storage": {"dataStoreName": "etcd"}}}'`)
+	c.setUsers("shop", "")
+	c.awaitReason("tenant/shop", "PlaneLeft", "Migrated")
+	c.sh("kubectl delete tenantcontrolplane/shop tenant/shop; kubectl delete secret shop-etcd %s --ignore-not-found", shopSecrets)
+
+	c.tenant("shop", fmt.Sprintf(shopSpec, ""), "OldKeys")
+	c.refused("not found", "kubectl get secret shop-ca")
+	harness.Equal(c.t, "the next Tenant gets in", c.reads(c.etcd("shop")), false)
+}
+
+func TestMigratedCustomerIsFollowed(t *testing.T) {
+	c := startCustomer(startCluster(t), "")
+	c.migrateAndLeave()
+
+	// Secrets without an owner outlive their control plane.
+	c.sh("kubectl create secret generic shop-ca --from-literal=ca.crt=first-ca")
+	c.obey("BeginEmpty")
+	c.awaitProblem("tenant/shop", "Erased", "the former one's CA")
+	c.obey("delete secret")
+	c.awaitReason("tenant/shop", "Ready", "Active")
+	harness.Equal(t, "keys", c.keys(c.etcd("shop"), "/"), "")
+	c.refused("not found", "kubectl get secret shop-ca")
+
+	// The Secrets of a namesake that runs elsewhere stay.
+	c.migrateAndLeave()
+	c.sh("%s\n%s", makingSecrets("in-use"), applying(`{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane,
+  metadata: {name: shop}, spec: {dataStore: etcd}, status: {storage: {dataStoreName: etcd}}}`))
+	c.obey("BeginEmpty")
+	c.awaitReason("tenant/shop", "Ready", "Active")
+	c.sh("kubectl delete tenantcontrolplane shop; kubectl delete secret %s", shopSecrets)
+
+	// The same customer comes back.
+	c.migrateAndLeave()
+	message := c.field("tenant/shop", `.status.conditions[?(@.type=="Ready")].message`)
+	c.sh("%s", regexp.MustCompile("tenurectl [^;]*").FindString(message))
+	c.awaitDataStore("shop", true)
+	harness.Equal(t, "the CA", must(c.secret("default", "shop-ca"))["ca.crt"], "first-ca")
+	harness.Equal(t, "keys", c.keys(c.dataStore("shop").root, "/shop/"), shopSystem)
 }
 
 // TestErasureWithoutAnOperator has no backup, and a cell that compacts after a second.
