@@ -102,7 +102,11 @@ const fn record(name: &'static str, owner: LabelOwner) -> Label {
 
 const LABELS: &[Label] = &[
     setting(HISTORY_LABEL, LabelType::Seconds, "The cell compacts the tenant, and keeps so much history."),
-    setting(IDLE_LABEL, LabelType::Boolean, "The tenant needs no connected client."),
+    setting(
+        IDLE_LABEL,
+        LabelType::Boolean,
+        "The tenant needs no connected client. For Kamaji the operator sets it too.",
+    ),
     Label {
         name: PROTECTED_LABEL,
         owner: LabelOwner::Administrator,

@@ -116,6 +116,24 @@ func TestCustomerSleepsLeavesAndIsFollowed(t *testing.T) {
 	harness.Equal(t, "keys", c.keys(c.dataStore("shop").root, "/"), "")
 }
 
+// TestKeptCustomerReturns compacts the history, which a restore of the cell does too.
+func TestKeptCustomerReturns(t *testing.T) {
+	c := startCustomer(startCluster(t), "")
+	c.put(c.createPlane("first-ca"), shopSystem)
+	c.awaitRecord()
+	name := c.nameInCell()
+	c.deletePlane()
+	c.sh("kubectl delete tenant shop")
+	c.offboard("keep")
+
+	c.sh(`tenurectl tenant resume %s
+		tenurectl tenant compact %[1]s
+		tenurectl tenant labels %[1]s tenure.dev/namespace=default tenure.dev/name=shop`, name)
+	c.tenant("shop", fmt.Sprintf(shopSpec, ""), "Active")
+	harness.Equal(t, "keys", c.keys(c.dataStore("shop").root, "/shop/"), shopSystem)
+	harness.Equal(t, "the CA", must(c.secret("default", "shop-ca"))["ca.crt"], "first-ca")
+}
+
 // TestOffboarding gives the commands of docs/operations/offboarding.md. The tenant has moved, so a
 // former cell's backup has it with its old labels.
 func TestOffboarding(t *testing.T) {
