@@ -75,9 +75,19 @@ struct OperatorArgs {
     print_crds: bool,
 }
 
-#[tokio::main(worker_threads = 2)]
-async fn main() -> ExitCode {
-    match run(OperatorArgs::parse()).await {
+/// An unoptimised reconcile that restores a tenant from the backup needs more than the usual 2 MiB.
+/// Only the pages that a thread touches take memory.
+const STACK_BYTES: usize = 8 << 20;
+
+fn main() -> ExitCode {
+    let args = OperatorArgs::parse();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_stack_size(STACK_BYTES)
+        .enable_all()
+        .build();
+
+    match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(run(args))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("tenure-operator: {error:#}");
