@@ -218,22 +218,9 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
 
         let mut tenants = 0;
         for (tenant, revision) in due {
-            if !cell.raft.status().is_leader {
-                break;
-            }
-            // A suspended tenant is compacted at the first reading after it is resumed.
-            if cell.store.reader(tenant).is_none_or(|reader| reader.profile().phase == TenantPhase::Suspended) {
-                continue;
-            }
-
-            match cell.propose(tenant, Command::Compact { revision }).await {
-                Ok(Outcome { result: Ok(_), .. }) => {
-                    compactor.compacted(tenant);
-                    tenants += 1;
-                }
-                // The tenant compacted itself, or was deleted or suspended in the meantime.
-                Ok(Outcome { result: Err(refusal), .. }) => tracing::debug!(%tenant, %refusal, "auto compaction"),
-                Err(error) => tracing::warn!(%tenant, revision, %error, "failed auto compaction"),
+            if may_compact(&cell, tenant) && compact(&cell, tenant, revision).await {
+                compactor.compacted(tenant);
+                tenants += 1;
             }
         }
 
@@ -246,6 +233,24 @@ pub(crate) async fn compact_old(cell: Weak<Inner>, kept: AutoCompaction) {
             saved.write(data_dir.clone()).await;
         }
     }
+}
+
+/// Returns true if this member leads, and the tenant is there and not suspended. A suspended tenant
+/// is compacted at the first reading after it is resumed.
+pub(super) fn may_compact(cell: &Inner, tenant: TenantId) -> bool {
+    cell.raft.status().is_leader
+        && cell.store.reader(tenant).is_some_and(|reader| reader.profile().phase != TenantPhase::Suspended)
+}
+
+/// Proposes one compaction, and returns true if it was applied.
+pub(super) async fn compact(cell: &Inner, tenant: TenantId, revision: i64) -> bool {
+    match cell.propose(tenant, Command::Compact { revision }).await {
+        Ok(Outcome { result: Ok(_), .. }) => return true,
+        // The tenant compacted itself, or was deleted or suspended in the meantime.
+        Ok(Outcome { result: Err(refusal), .. }) => tracing::debug!(%tenant, %refusal, "auto compaction"),
+        Err(error) => tracing::warn!(%tenant, revision, %error, "failed auto compaction"),
+    }
+    false
 }
 
 #[cfg(test)]

@@ -12,8 +12,9 @@ use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use tenure_storage::profile::HISTORY_LABEL;
-use tenure_storage::{Command, TenantId, TenantPhase, Transit};
+use tenure_storage::{TenantId, Transit};
 
+use super::auto_compaction::{compact, may_compact};
 use crate::member::failure::for_tenant;
 use crate::member::inner::Inner;
 
@@ -67,16 +68,9 @@ async fn look_at(
 
     let now = (Instant::now(), revision);
     let (since, old) = before.filter(|(_, old)| *old > compacted).unwrap_or(now);
-    let is_due = since.elapsed() >= Duration::from_secs(seconds) && profile.phase != TenantPhase::Suspended;
+    let is_due = since.elapsed() >= Duration::from_secs(seconds);
     let is_anchored = || matches!(reader.has_lost_anchor().map_err(|fault| cell.report(fault)), Ok(false));
 
-    let mut is_done = false;
-    if is_due && cell.raft.status().is_leader && is_anchored() {
-        // A refusal means that the tenant has changed meanwhile. The next reading sees how.
-        match cell.propose(tenant, Command::Compact { revision: old }).await {
-            Ok(outcome) => is_done = outcome.result.is_ok(),
-            Err(error) => tracing::warn!(%tenant, revision = old, %error, "failed auto compaction"),
-        }
-    }
+    let is_done = is_due && may_compact(cell, tenant) && is_anchored() && compact(cell, tenant, old).await;
     Some(if is_done { now } else { (since, old) })
 }
