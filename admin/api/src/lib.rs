@@ -3,8 +3,12 @@
 //!
 //! This crate has no logic, so that both sides can depend on it: `tenure-admin` serves the API,
 //! `tenurectl` and other control planes call it. Besides the API it has what both sides must agree
-//! on: the names in certificates, the reasons of refusals, and the table of a tenant's limits.
+//! on: the names in certificates, the reasons of refusals, the table of a tenant's limits, and how
+//! a backup's tenants are described.
 
+#[cfg(feature = "described")]
+#[doc(hidden)]
+pub mod described;
 pub mod limits;
 #[doc(hidden)]
 pub mod reason;

@@ -14,8 +14,9 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use sha2::{Digest as _, Sha256};
-use tenure_admin_api::v1::{self as api, get_backup_response, list_backup_keys_response};
-use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, StoredBackup, SurveyedTenant, Until};
+use tenure_admin_api::described::describe_tenant;
+use tenure_admin_api::v1::{self as api, list_backup_keys_response};
+use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, StoredBackup, Until};
 use tenure_cell::StatusReason;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
@@ -25,7 +26,6 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
 
-use crate::convert::to_lineage;
 use crate::jobs::JOB_WAIT;
 use crate::reasons::no_backup;
 use crate::service::AdminCalls;
@@ -64,24 +64,6 @@ pub(crate) fn until_of(at_seconds: i64, at_revision: i64) -> Result<Until, Statu
 
 fn other_history() -> Status {
     Status::data_loss("the backup has changed since the restore began: give the command again")
-}
-
-/// Describes a tenant of the backup, with up to `copies_max` of its copies, the last one first.
-fn describe_tenant(tenant: SurveyedTenant, copies_max: usize) -> get_backup_response::Tenant {
-    let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
-    get_backup_response::Tenant {
-        name: tenant.name,
-        id: tenant.id,
-        since_seconds: tenant.since_seconds,
-        deleted_seconds: tenant.gone_seconds,
-        revision: tenant.revision,
-        copied_seconds: tenant.copied_seconds.into_iter().rev().take(copies_max).collect(),
-        folder: tenant.folder,
-        lineage: tenant.lineage.map(to_lineage),
-        restorable: tenant
-            .restorable
-            .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
-    }
 }
 
 fn describe_key(KeyUse { id, position, objects, newest_seconds, folders }: KeyUse) -> list_backup_keys_response::Key {

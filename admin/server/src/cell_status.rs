@@ -1,12 +1,13 @@
 //! The calls that describe the cell and its members, and set the cell's default limits.
 
+use tenure_admin_api::described::to_timeline;
 use tenure_admin_api::v1::{self as api, get_cell_response, member_problems};
 use tenure_cell::{DEFAULT_TENANT, Majority, MemberNotes, MemberState, Stall, now_ms};
 use tenure_storage::limits::TENANTS_MAX;
 use tenure_storage::{Limit, TenantId};
 use tonic::Status;
 
-use crate::convert::{to_limits, to_timeline};
+use crate::convert::to_limits;
 use crate::service::AdminCalls;
 use crate::tenants::limit_changes;
 

@@ -2,7 +2,7 @@
 
 use tenure_admin_api::limits::{TENANT_LIMITS, TenantLimit};
 use tenure_admin_api::v1 as api;
-use tenure_storage::{Limit, Lineage, TenantLimits};
+use tenure_storage::{Limit, TenantLimits};
 
 /// The table's row of a limit.
 fn row(limit: Limit) -> &'static TenantLimit {
@@ -31,21 +31,6 @@ pub(crate) fn to_limits(of: impl Fn(Limit) -> Option<u64>) -> api::Limits {
         (row(limit).set)(&mut limits, of(limit));
     }
     limits
-}
-
-pub(crate) fn to_lineage(lineage: Lineage) -> api::Lineage {
-    let Lineage { timeline, parent, fork_revision, restored_seconds, .. } = lineage;
-    api::Lineage {
-        uid: lineage.uid_text(),
-        timeline: to_timeline(timeline),
-        parent: to_timeline(parent),
-        fork_revision,
-        restored_seconds,
-    }
-}
-
-pub(crate) fn to_timeline(timeline: u64) -> String {
-    if timeline == 0 { String::new() } else { format!("{timeline:016x}") }
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

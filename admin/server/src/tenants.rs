@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
+use tenure_admin_api::described::to_lineage;
 use tenure_admin_api::{FALLEN_BACK_LABEL, fallen_back, v1 as api};
 use tenure_cell::error::CellError;
 use tenure_cell::fairness::limits::default_limit;
@@ -12,7 +13,7 @@ use tenure_storage::profile::HAD_CLIENTS_LABEL;
 use tenure_storage::{Labels, Limit, Profile, TenantPhase, Transit};
 use tonic::Status;
 
-use crate::convert::{hex, limits_of, tenant_limits, to_limits, to_lineage};
+use crate::convert::{hex, limits_of, tenant_limits, to_limits};
 use crate::service::{AdminCalls, Messages};
 
 /// Upper limit on the tenants in one page of a list.

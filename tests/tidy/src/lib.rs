@@ -47,7 +47,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "raft-server",
         ],
     ),
-    ("admin/api", &[]),
+    ("admin/api", &["storage", "libs/archive"]),
     ("admin/server", &["libs/tasks", "libs/x509", "storage", "libs/archive", "raft-server", "cell", "admin/api"]),
     (
         "etcd-shim",

@@ -10,8 +10,9 @@ pub(super) mod store;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::{Value, json};
+use tenure_admin_api::described::describe_tenant;
 use tenure_admin_api::v1::{self as api, get_backup_response};
-use tenure_archive::{SurveyedTenant, Until, short_retention};
+use tenure_archive::{Until, short_retention};
 use tenure_provisioner::fleet::CellClient;
 use tenure_provisioner::fleet::members::{Members, is_without_backup};
 use tenure_provisioner::output::{self, Format};
@@ -102,7 +103,7 @@ async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Re
             let wanted = if name.is_empty() { None } else { Some(name) };
             let copies_max = if name.is_empty() { 1 } else { usize::MAX };
             let surveyed = backup.survey(wanted, true).await?;
-            let tenants = surveyed.into_iter().map(|tenant| as_listed(tenant, copies_max)).collect();
+            let tenants = surveyed.into_iter().map(|tenant| describe_tenant(tenant, copies_max)).collect();
 
             let cell = backup.name().to_string();
             let until_seconds = backup.span().await?.restorable_until;
@@ -120,28 +121,6 @@ async fn list_cell(target: &Target, name: &str, args: &BackupArgs) -> anyhow::Re
     let data = json!({ "cell": cell, "backup": backup.cell, "until": until, "tenants": tenants });
     let rows = backup.tenants.iter().map(|tenant| tenant_row(&cell, tenant)).collect();
     Ok(OfCell { rows, data, problem: None })
-}
-
-/// Returns a tenant of a store as a cell would list it.
-fn as_listed(tenant: SurveyedTenant, copies_max: usize) -> get_backup_response::Tenant {
-    let span = |(from_seconds, until_seconds)| get_backup_response::Span { from_seconds, until_seconds };
-    get_backup_response::Tenant {
-        name: tenant.name,
-        id: tenant.id,
-        since_seconds: tenant.since_seconds,
-        deleted_seconds: tenant.gone_seconds,
-        revision: tenant.revision,
-        copied_seconds: tenant.copied_seconds.into_iter().rev().take(copies_max).collect(),
-        folder: tenant.folder,
-        lineage: tenant.lineage.map(|of| api::Lineage {
-            uid: of.uid_text(),
-            timeline: format!("{:016x}", of.timeline),
-            ..Default::default()
-        }),
-        restorable: tenant
-            .restorable
-            .map(|spans| get_backup_response::Restorable { spans: spans.into_iter().map(span).collect() }),
-    }
 }
 
 fn tenant_row(cell: &str, tenant: &get_backup_response::Tenant) -> Vec<String> {
