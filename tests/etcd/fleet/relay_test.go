@@ -19,24 +19,8 @@ import (
 )
 
 // relay passes the connections to a new address on to this one. pass copies each direction.
-func relay(t *testing.T, address string, pass func(to io.Writer, from io.Reader)) string {
-	listener := must(net.Listen("tcp", harness.FreeAddress(t)))
-	t.Cleanup(func() { _ = listener.Close() })
-	serve := func(near net.Conn) {
-		defer near.Close()
-		far, err := net.Dial("tcp", address)
-		if err != nil {
-			return
-		}
-		go func() { pass(far, near); _ = far.Close() }()
-		pass(near, far)
-	}
-	go func() {
-		for near, err := listener.Accept(); err == nil; near, err = listener.Accept() {
-			go serve(near)
-		}
-	}()
-	return listener.Addr().String()
+func relay(t *testing.T, address string, pass harness.Pass) string {
+	return harness.Relay(t, must(net.Listen("tcp", harness.FreeAddress(t))), address, pass, pass)
 }
 
 // meter counts the requests to the S3 server and to the admin API, and their bytes.

@@ -51,26 +51,8 @@ func (o *operator) rationed(r ration) *operator {
 
 // passOn joins each connection of a listener to an address. It calls wait before each write there.
 func passOn(t testing.TB, listener net.Listener, address string, wait func()) {
-	t.Cleanup(func() { _ = listener.Close() })
-
-	pass := func(client net.Conn) {
-		defer client.Close()
-		server, err := net.Dial(listener.Addr().Network(), address)
-		if err != nil {
-			return
-		}
-
-		go func() {
-			defer server.Close()
-			_, _ = io.Copy(gated{server, wait}, client)
-		}()
-		_, _ = io.Copy(client, server)
-	}
-	go func() {
-		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
-			go pass(client)
-		}
-	}()
+	there := func(to io.Writer, from io.Reader) { harness.Unchanged(gated{to, wait}, from) }
+	harness.Relay(t, listener, address, there, harness.Unchanged)
 }
 
 type gated struct {
