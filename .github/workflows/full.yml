@@ -21,7 +21,7 @@ jobs:
           - test-semver
     runs-on: ubuntu-24.04
     container:
-      image: rust:1-bookworm
+      image: rust:1.100.0-bookworm@sha256:1b9dc70890ec494e466c87f5ad41ad544bfb30ea6acc99a3e068c47a4ae3f23e
       options: --privileged --init
       # The power cuts need the loop devices that appear in the runner's /dev.
       volumes: ["/dev:/dev", "/usr/local/lib/android:/android"]
@@ -29,7 +29,7 @@ jobs:
     env:
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
           # Earlier releases are built from the history.

@@ -17,8 +17,8 @@ runs:
         git config --system --add safe.directory '*'
         make/install.sh 'jq e2fsprogs xfsprogs'
     - uses: ./.github/actions/toolchain
-    - uses: actions/setup-go@v6
+    - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
       with:
         go-version: "1.26"
         cache: false
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
