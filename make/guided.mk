@@ -1,4 +1,4 @@
-# The profile-guided build of the packages for this machine (deploy/README.md).
+# The profile-guided build of the packages for this machine, with PGO=1 (deploy/README.md).
 
 .PHONY: profile needs-profile packaged-rocksdb packaged-programs
 
@@ -8,7 +8,9 @@ PROFILE_INPUTS = Cargo.lock '*Cargo.toml' storage/rocksdb.sh deploy/packaging/co
 PROFILE_KEY = $(shell { git ls-files -z $(PROFILE_INPUTS) | xargs -0 cat; rustc -vV; $(CXX) -dumpfullversion; } | cksum | cut -d ' ' -f 1)
 OWN_PROFILE = $(abspath $(CACHE))/profiles/$(PROFILE_KEY).tar.gz
 # Empty: the compilers get no profile.
+ifeq ($(PGO),1)
 PGO_PROFILE ?= $(OWN_PROFILE)
+endif
 GUIDING = $(if $(filter $(NATIVE),$(ARCHITECTURES)),$(PGO_PROFILE))
 # The unpacked profile, and the RocksDB that it has guided.
 GUIDED = $(ROCKSDB_LIB_DIR)-guided-$(shell cksum < "$(PGO_PROFILE)" | cut -d ' ' -f 1)
@@ -22,7 +24,7 @@ profile: needs
 needs-profile: needs
 	@[ "$(PGO_PROFILE)" != "$(OWN_PROFILE)" ] || [ -e "$(PGO_PROFILE)" ] || $(MAKE) profile
 	@key=$$(tar -x -O -f "$(PGO_PROFILE)" key) && [ "$$key" = $(PROFILE_KEY) ] \
-	  || { echo "tenure: $(PGO_PROFILE) is no profile of these sources and compilers: leave PGO_PROFILE out, or run make profile" >&2; exit 1; }
+	  || { echo "tenure: $(PGO_PROFILE) is no profile of these sources and compilers: leave PGO_PROFILE out, or give PGO=1 in its place" >&2; exit 1; }
 
 # `value` spares other targets the commands that name the profile.
 ifeq ($(value PGO_PROFILE),)

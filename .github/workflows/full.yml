@@ -6,8 +6,7 @@ on:
 permissions:
   contents: read
 jobs:
-  # GitHub ends a job after six hours, so each suite has its own. The programs get no profile,
-  # because recording one would take another build.
+  # GitHub ends a job after six hours, so each suite has its own.
   suite:
     strategy:
       fail-fast: false
@@ -37,7 +36,7 @@ jobs:
       - uses: ./.github/actions/debian
       # With its shell named, a step fails if any command of a pipe does.
       - shell: bash
-        run: make ${{ matrix.arguments }} PGO_PROFILE= 2>&1 | tee "$RUNNER_TEMP/output"
+        run: make ${{ matrix.arguments }} 2>&1 | tee "$RUNNER_TEMP/output"
       - name: Fail if the power cuts were skipped
         run: |
           if grep 'SKIPPED: no power was cut' "$RUNNER_TEMP/output"; then exit 1; fi

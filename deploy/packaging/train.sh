@@ -13,7 +13,7 @@ cd "$work"
 # A part that fails leaves its own standard error in place.
 exec 3>&2
 end() {
-  (($? == 0)) || { tail -n 5 ./*.log; echo "tenure: the load failed. To build without a profile: make dist PGO_PROFILE="; } >&3
+  (($? == 0)) || { tail -n 5 ./*.log; echo "tenure: the load failed. To build without a profile, leave PGO=1 out"; } >&3
   jobs -p | xargs -r kill -9 2> /dev/null || true
   wait
   rm -rf "$work"
