@@ -60,6 +60,16 @@ libraries() {
   fi | sed -n 's|^[^/]*\(/[^ ]*\) (0x.*|\1|p'
 }
 
+# Copies the programs of the architecture to $programs, each with the list of its crates.
+label_programs() {
+  local objcopy=objcopy program
+  [ "$architecture" = "$native" ] || objcopy=aarch64-linux-gnu-objcopy
+  mkdir "$programs"
+  for program in tenured tenurectl tenure-operator; do
+    $objcopy --add-section ".dep-v0=$work/crates/$program" {"${programs_of[$architecture]}","$programs"}/$program
+  done
+}
+
 tarball() {
   local name=tenure-$version-linux-$architecture
   install -D -t "$work/$name" "$programs"/{tenured,tenurectl,tenure-operator}
@@ -131,14 +141,17 @@ chart() {
 
 echo "$version" > "$made/VERSION"
 python3 deploy/packaging/notices.py "$made" "$version"
+mkdir "$work/crates"
+python3 -B deploy/packaging/auditable.py "$work/crates"
 for architecture in "${!programs_of[@]}"; do
-  programs=${programs_of[$architecture]}
+  programs=$work/programs-$architecture
   if [ "$architecture" = "$native" ]; then
     into=$made glibc_root=
   else
     into=$made/$architecture glibc_root=$ARM64_GLIBC
     mkdir "$into"
   fi
+  label_programs
   tarball
   debian_package
   image

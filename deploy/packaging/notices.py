@@ -8,7 +8,7 @@ import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 
-PROGRAMS = ["-p", "tenure-etcd-shim", "-p", "tenure-provisioner", "-p", "tenure-operator"]
+PROGRAMS = {"tenure-etcd-shim": "tenured", "tenure-provisioner": "tenurectl", "tenure-operator": "tenure-operator"}
 BENCHMARKS = "tenure-benches"
 TARGETS = ["--target=x86_64-unknown-linux-gnu", "--target=aarch64-unknown-linux-gnu"]
 
@@ -20,6 +20,9 @@ BUNDLES = {
     "tikv-jemalloc-sys": "jemalloc",
     "zstd-sys": "zstd",
 }
+
+# The vendor and the product by which the National Vulnerability Database knows such a library.
+CPES = {"lz4": "lz4_project:lz4", "openssl": "openssl:openssl", "zstd": "facebook:zstandard"}
 
 # The crate with the root certificates of the image.
 ROOTS = "webpki-root-certs"
@@ -49,12 +52,24 @@ def cargo(*arguments: str) -> str:
     return subprocess.check_output(["cargo", *arguments, "--locked"], encoding="utf-8")
 
 
+def linked_crates() -> dict[str, set[tuple[str, str]]]:
+    """Returns the name and the version of each crate in a package of PROGRAMS, on either architecture."""
+    # compile.sh selects the benchmarks too, which turns on features of the programs' crates.
+    packages = [f"--package={package}" for package in [*PROGRAMS, BENCHMARKS]]
+    trees = cargo("tree", *packages, *TARGETS, "--edges=normal", "--prefix=none", "--no-dedupe")
+
+    linked: dict[str, set[tuple[str, str]]] = {package: set() for package in PROGRAMS}
+    for tree in trees.split("\n\n"):
+        crates = re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE)
+        root, _ = crates[0]
+        if root in linked:
+            linked[root].update(crates)
+    return linked
+
+
 def shipped_crates() -> list[Crate]:
     """Returns the crates of others that the programs and the image are made of, on either architecture."""
-    # compile.sh selects the benchmarks too, which turns on features of the programs' crates.
-    trees = cargo("tree", *PROGRAMS, "-p", BENCHMARKS, *TARGETS, "--edges=normal", "--prefix=none", "--no-dedupe")
-    tree = "\n".join(of_root for of_root in trees.split("\n\n") if not of_root.startswith(BENCHMARKS))
-    linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
+    linked = {crate for crates in linked_crates().values() for crate in crates}
     locked = tomllib.loads(Path("Cargo.lock").read_text())["package"]
     checksums = {(of["name"], of["version"]): of.get("checksum") for of in locked}
     crates = []
@@ -84,7 +99,7 @@ def licences(crates: list[Crate]) -> str:
 
 
 def component(crate: Crate) -> dict[str, object]:
-    described: dict[str, object] = {
+    return {
         "type": "library",
         "name": crate.name,
         "version": crate.version,
@@ -92,21 +107,39 @@ def component(crate: Crate) -> dict[str, object]:
         "licenses": [{"expression": crate.licence}],
         "hashes": [{"alg": "SHA-256", "content": crate.sha256}],
     }
-    bundled = re.search(r"\+.*?(\d+\.\d+\.\d+)", crate.version)
-    if crate.name in BUNDLES and bundled:
-        described["components"] = [{"type": "library", "name": BUNDLES[crate.name], "version": bundled[1]}]
+
+
+def bundled_library(crate: Crate) -> dict[str, object]:
+    """Describes the C library in a crate, by the identifiers that advisories have."""
+    name = BUNDLES[crate.name]
+    found = re.search(r"\+.*?(\d+\.\d+\.\d+)", crate.version)
+    if not found:
+        sys.exit(f"tenure: {crate.name} {crate.version} does not name its version of {name}: adapt {__file__}")
+
+    version = found[1]
+    described: dict[str, object] = {
+        "type": "library",
+        "name": name,
+        "version": version,
+        "description": f"compiled from the sources in the crate {crate.name}",
+        # Trivy skips a generic URL, and knows C libraries only by their names in Conan's index.
+        "purl": f"pkg:conan/{name}@{version}",
+    }
+    if name in CPES:
+        described["cpe"] = f"cpe:2.3:a:{CPES[name]}:{version}:*:*:*:*:*:*:*"
     return described
 
 
 def write_notices(directory: Path, version: str) -> None:
     crates = shipped_crates()
     (directory / "THIRD-PARTY-LICENSES.txt").write_text(licences(crates), encoding="utf-8")
+    libraries = [bundled_library(crate) for crate in crates if crate.name in BUNDLES]
     sbom = {
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": {"component": {"type": "application", "name": "tenure", "version": version}},
-        "components": [component(crate) for crate in crates],
+        "components": [component(crate) for crate in crates] + libraries,
     }
     (directory / "sbom.cdx.json").write_text(json.dumps(sbom, indent=1) + "\n")
 
