@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,8 +10,8 @@ import (
 	"tenure.dev/tests/harness"
 )
 
-// newCapacity is the number of tenants that a new Cell with the chart's values takes.
-const newCapacity = 100
+// releasedCapacity is the number of tenants that a Cell of the last release takes by default.
+const releasedCapacity = 30
 
 // createTenants creates the Tenants with these numbers, and waits until all Tenants are ready.
 func (c cluster) createTenants(first, last int) {
@@ -20,8 +21,8 @@ func (c cluster) createTenants(first, last int) {
 }
 
 // TestReleasedValues upgrades a release whose cell this version would not found: it has a majority
-// in one zone, and more tenants than a new Cell takes. The directory of the release's programs is
-// named after their commit.
+// in one zone, a lower capacity and less time to stop. The cell must keep all three. The directory
+// of the release's programs is named after their commit.
 func TestReleasedValues(t *testing.T) {
 	released := os.Getenv("TENURE_RELEASED")
 	if released == "" {
@@ -29,6 +30,8 @@ func TestReleasedValues(t *testing.T) {
 	}
 	needsRig(t, "starts a node")
 	c := reached(t)
+
+	// With only two zones, the release does not require a spread.
 	c.labelZones("a", "b", "b")
 	c.sh(`PATH=%s:$PATH %s image tenure:released tenured tenurectl tenure-operator
 		git archive %s deploy | tar -x -C %s
@@ -42,10 +45,10 @@ func TestReleasedValues(t *testing.T) {
 	defer c.sh("kubectl delete node node4; %s kill 4", rig)
 	c.await("True", `kubectl get node node4 -o jsonpath='{.status.conditions[?(@.type=="Ready")].status}'`)
 	c.labelZones("a", "b", "b", "c")
-	c.createTenants(1, newCapacity+1)
+	c.createTenants(1, 10)
 
 	const pods = "kubectl -n tenure get pods -l tenure.dev/cell=main -o jsonpath="
-	const members = pods + `'{..nodeName} {..spec.containers[0].resources}'
+	const members = pods + `'{..nodeName} {..spec.containers[0].resources} {..spec.terminationGracePeriodSeconds}'
 		kubectl -n tenure get pvc -o jsonpath=' {..uid} {..volumeName}'; kubectl get cell main -o jsonpath=' {.status.members[*].id}'`
 	before := c.sh(members)
 	c.sh("kubectl -n tenure delete events --field-selector reason=FailedScheduling")
@@ -58,12 +61,13 @@ func TestReleasedValues(t *testing.T) {
 	c.sh("kubectl -n tenure rollout status deployment/tenure-operator --timeout=%s", hang)
 	c.awaitZones("main", "a b b")
 	c.sh("kubectl wait cell/main --for=condition=SurvivesZoneLoss=False --timeout=%s", hang)
-	c.createTenants(newCapacity+2, newCapacity+3)
+	c.createTenants(11, 12)
+	c.await(fmt.Sprintf("^12/%d$", releasedCapacity), "kubectl get cell main -o jsonpath='{.status.occupancy}'")
 	c.awaitStep("^3/3 Settled")
 	t.Log(c.sh("kubectl get cells; kubectl -n tenure get pods -o wide"))
 
 	harness.Equal(t, "upgraded members", strings.Count(c.sh(pods+"'{..spec.containers[0].image}'"), ":"+os.Getenv("VERSION")), 3)
-	harness.Equal(t, "nodes, resources, volumes and ids of the members", c.sh(members), before)
+	harness.Equal(t, "nodes, resources, times to stop, volumes and ids of the members", c.sh(members), before)
 	harness.Equal(t, "pods that found no node", c.sh("kubectl -n tenure get events --field-selector reason=FailedScheduling --no-headers"), "")
 	harness.Equal(t, "refused tenants", c.sh("kubectl get events --field-selector reason=NoCell --no-headers"), "")
 
