@@ -28,7 +28,7 @@ cargo add --git "$URL" tenure --no-default-features
 cargo run
 
 cd "$checkout"
-cargo package --locked --workspace --exclude=tenure-{benches,features,operator,tests,tidy}
+cargo package --locked --workspace --exclude=tenure-{benches,features,operator,seeds,tests,tidy}
 
 # The site that renders the documentation has no network, and no time for RocksDB or OpenSSL.
 docs_args=$(sed -n 's/^cargo-args = \[\(.*\)\]$/\1/p' tenure/Cargo.toml | tr -d ,)

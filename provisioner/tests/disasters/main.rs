@@ -30,14 +30,8 @@ type Checked = Result<(), String>;
 
 #[test]
 fn no_seed_of_disasters_breaks_a_promise() {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    let end = match number("TENURE_SIM_SEEDS").unwrap_or(300) {
-        0 => u64::MAX,
-        count => first + count,
-    };
     let failed = |seed| run(seed, None).err().map(|broken| format!("seed {seed}: {broken}"));
-    let mut failures: Vec<String> = (first..end).filter_map(failed).take(FAILURES_MAX).collect();
+    let mut failures: Vec<String> = tenure_seeds::chosen(300, 300).filter_map(failed).take(FAILURES_MAX).collect();
     // The shortest story is the easiest to read.
     failures.sort_by_key(String::len);
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));

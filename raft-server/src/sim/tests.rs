@@ -1,6 +1,7 @@
 //! Runs of the simulation: many seeds, the ones that found something, and deliberate mistakes.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::panic::UnwindSafe;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,18 +53,9 @@ fn in_scratch<T>(run: impl FnOnce(&Path) -> Result<T, Violation> + UnwindSafe) -
     })
 }
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok()?.parse().ok()
-}
-
 #[test]
 fn no_seed_breaks_a_promise() {
-    let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    let seeds = if number("TENURE_FULL") == Some(1) { SEEDS_FULL } else { SEEDS };
-    let last = match number("TENURE_SIM_SEEDS").unwrap_or(seeds) {
-        0 => u64::MAX,
-        seeds => first + seeds,
-    };
+    let Range { start: first, end: last } = tenure_seeds::chosen(SEEDS, SEEDS_FULL);
     for (seed, what) in FOUND_BEFORE {
         assert_eq!(run_in_scratch(seed, Bug::None).err(), None, "seed {seed}: {what}");
     }

@@ -554,14 +554,7 @@ async fn run(seed: u64, bug: Option<Bug>) -> Checked {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_seed_breaks_a_promise() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let of_tier = if std::env::var_os("TENURE_FULL").is_some() { 30 } else { 2 };
-    let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    let end = match number("TENURE_SIM_SEEDS").unwrap_or(of_tier) {
-        0 => u64::MAX,
-        seeds => first + seeds,
-    };
-    for seed in first..end {
+    for seed in tenure_seeds::chosen(2, 30) {
         run(seed, None).await.unwrap();
     }
 }

@@ -20,8 +20,6 @@ mod quirks;
 mod store;
 mod world;
 
-use std::ops::Range;
-
 use self::world::{Formats, World};
 use crate::bug::{PLANTED, PlantedBug};
 use crate::moment::HAS_SHORT_HOURS;
@@ -37,16 +35,6 @@ fn run(seed: u64, formats: Formats) -> Result<(), String> {
     })
 }
 
-fn seeds() -> Range<u64> {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    let of_tier = if std::env::var("TENURE_FULL").as_deref() == Ok("1") { 200 } else { 60 };
-    match number("TENURE_SIM_SEEDS").unwrap_or(of_tier) {
-        0 => first..u64::MAX,
-        count => first..first.saturating_add(count),
-    }
-}
-
 /// The seeds take turns with the formats. The four kinds of stores take turns too, so each format
 /// meets each kind.
 fn formats_of(seed: u64) -> Formats {
@@ -55,7 +43,8 @@ fn formats_of(seed: u64) -> Formats {
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let broken: Vec<String> = seeds().filter_map(|seed| run(seed, formats_of(seed)).err()).take(8).collect();
+    let seeds = tenure_seeds::chosen(60, 200);
+    let broken: Vec<String> = seeds.filter_map(|seed| run(seed, formats_of(seed)).err()).take(8).collect();
     assert!(broken.is_empty(), "{}", broken.join("\n\n"));
 }
 

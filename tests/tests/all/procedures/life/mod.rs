@@ -32,8 +32,6 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::thread;
 
-use tenure_tests::small_or_full;
-
 use self::bug::Bug;
 use self::world::{Event, World};
 
@@ -65,10 +63,7 @@ fn no_seed_of_a_year_shuts_a_client_out() {
 }
 
 fn all_seeds(run: impl Fn(Range<u64>) -> Vec<String> + Sync) {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let first = number("TENURE_SIM_FIRST").unwrap_or(0);
-    let count = number("TENURE_SIM_SEEDS").unwrap_or(small_or_full(1, 20) * SEEDS_TOGETHER);
-    let end = if count == 0 { u64::MAX } else { first + count };
+    let Range { start: first, end } = tenure_seeds::chosen(SEEDS_TOGETHER, 20 * SEEDS_TOGETHER);
     let (worlds, failures) = (Mutex::new(first / SEEDS_TOGETHER..end.div_ceil(SEEDS_TOGETHER)), Mutex::new(Vec::new()));
     let next = || worlds.lock().unwrap().next().filter(|_| failures.lock().unwrap().len() < FAILURES_MAX);
     thread::scope(|scope| {
