@@ -50,7 +50,7 @@ NEXTEST = $(CARGO) nextest run --test-threads $$(($(TENURE_CORES) * $(if $(TENUR
 ARGS ?=
 
 .DEFAULT_GOAL = run
-.PHONY: help run demo t test test-release lint audit build dist docs
+.PHONY: help run demo t test test-release lint audit build dist release docs
 
 # Prints the comments that begin with two marks, each with the target below it.
 help:
@@ -103,7 +103,7 @@ lint: rocksdb needs-go needs-linters needs-deny
 	cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check
 	@unformatted=$$(gofmt -l tests); [ -z "$$unformatted" ] || { echo "tenure: run gofmt -w on: $$unformatted" >&2; exit 1; }
 	for module in harness etcd apiserver cluster; do (cd tests/$$module && go vet ./... && $(STATICCHECK) ./...) || exit 1; done
-	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* make/*.sh tests/arm64.sh tests/cluster/run.sh tests/cluster/rig/*.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/smoke.sh tests/systemd/packages*.sh
+	shellcheck -x -P SCRIPTDIR -S warning benches/*.sh benches/profiles/record.sh deploy/packaging/*.sh deploy/packaging/debian/p* make/*.sh tests/arm64.sh tests/cluster/run.sh tests/cluster/rig/*.sh tests/go-test.sh tests/install.sh tests/semver.sh tests/signed.sh tests/smoke.sh tests/systemd/packages*.sh
 	mypy --strict --cache-dir=/dev/null deploy/packaging tests/semver_promised.py
 	shellcheck -x -P SCRIPTDIR -S warning demo/*.sh && mypy --strict --cache-dir=/dev/null demo docs/site
 	cargo metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml > /dev/null
@@ -133,6 +133,11 @@ export ARM64_GLIBC := $(abspath $(CACHE))/arm64-glibc/$(shell dpkg-query -W -f '
 dist: $(if $(BUILDS_CROSS),needs-arm64 $(ARM64_GLIBC) $(ARM64_ROCKSDB_LIB_DIR)/librocksdb.a) \
   $(if $(filter $(NATIVE),$(ARCHITECTURES)),packaged-rocksdb)
 	$(PACKAGING) ARM64_ROCKSDB_LIB_DIR=$(ARM64_ROCKSDB_LIB_DIR) deploy/packaging/dist.sh $(DIST) $(ARCHITECTURES)
+
+## Makes the packages with the plain version, and signs them: make release SIGNING_KEY=FILE.
+release:
+	@[ -n "$(SIGNING_KEY)" ] || { echo "tenure: name a private key, as in make release SIGNING_KEY=FILE" >&2; exit 1; }
+	TENURE_SIGNING_KEY="$(SIGNING_KEY)" $(MAKE) dist
 
 MDBOOK_PACKAGES = mdbook@0.5.2 mdbook-mermaid@0.17.0
 MDBOOK = $(abspath $(CACHE))/mdbook/$(shell echo $(MDBOOK_PACKAGES) | cksum | cut -d ' ' -f 1)

@@ -2,7 +2,7 @@
 
 .PHONY: shipped test-dist test-full test-rust test-go test-etcd test-apiserver test-operator test-cluster \
   release-suites release-builds test-upgrade test-arm64 test-semver test-faults test-systemd test-packages \
-  test-install storm test-clients test-sources fuzz sim sim-backup sim-disasters sim-life \
+  test-install test-signed storm test-clients test-sources fuzz sim sim-backup sim-disasters sim-life \
   sim-embedded sim-operator sim-undo bench bench-smoke bench-cloud bench-fleet bench-crowd bench-progress bench-age soak \
   bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
   bench-large bench-inside bench-embedded bench-micro bench-quiet-client
@@ -97,6 +97,10 @@ test-packages: needs-container dist
 	rm -rf $(CACHE)/before && git clone -q . $(CACHE)/before && git -C $(CACHE)/before checkout -q $$(git rev-parse $(BEFORE))
 	$(MAKE) -C $(CACHE)/before dist PGO_PROFILE= DIST=dist CACHE=$(abspath $(CACHE)) ARCHITECTURES=$(NATIVE)
 	tests/systemd/packages.sh $(DIST) $(CACHE)/before/dist
+
+# Makes a release with a key of its own, verifies it as the manual says, and scans its image.
+test-signed:
+	MAKE="$(MAKE)" tests/signed.sh $(NATIVE)
 
 # Installs the programs with `cargo install --git`, and builds a program with a git dependency.
 test-install:

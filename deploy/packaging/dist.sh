@@ -4,15 +4,18 @@
 # The directory itself has only the machine's architecture, so that a pattern such as *.deb matches
 # one file. Another architecture and the image for all architectures have subdirectories.
 #
-# One commit and one profile give the same bytes wherever the versions of Rust and of Debian's
-# packages are the same: every file has the commit's time and the owner root, and archives are
-# sorted.
+# One commit gives the same bytes wherever the versions of Rust and of Debian's packages are the
+# same: every file has the commit's time and the owner root, and archives are sorted.
+#
+# If TENURE_SIGNING_KEY names a private key, the packages are a release: they get the plain version,
+# and the key signs their checksums.
 set -euo pipefail
 export LC_ALL=C TZ=UTC
 umask 022
 out=$(realpath -m "$1")
+key=${TENURE_SIGNING_KEY:+$(realpath -m "$TENURE_SIGNING_KEY")}
 cd "$(dirname "$0")/../.."
-for tool in git dpkg-deb objdump python3; do
+for tool in git dpkg-deb objdump python3 ${key:+openssl}; do
   command -v $tool > /dev/null || { echo "tenure: make dist needs Debian with $tool" >&2; exit 1; }
 done
 native=$(dpkg --print-architecture)
@@ -22,6 +25,26 @@ for architecture in "${architectures[@]}"; do
   [[ $architecture = "$native" || $native/$architecture = amd64/arm64 ]] \
     || { echo "tenure: an $native machine cannot build for $architecture: change ARCHITECTURES" >&2; exit 1; }
 done
+
+# Prints the signature of the input.
+sign() {
+  openssl dgst -sha256 -sign "$key" \
+    || { echo "tenure: $key cannot sign: give a private key of ECDSA or RSA, as PEM" >&2; exit 1; }
+}
+
+# A plain version does not show changes, so a release is of one commit and nothing else.
+commit=$(git rev-parse HEAD)
+require_commit() {
+  [[ $(git rev-parse HEAD) = "$commit" && -z $(git status --porcelain --untracked-files=normal) ]] \
+    || { echo "tenure: the checkout differs from the commit $commit: see git status" >&2; exit 1; }
+}
+
+# A mistake shows before the long build.
+if [ -n "$key" ]; then
+  sign < /dev/null > /dev/null
+  require_commit
+fi
+
 declare -A programs_of
 for architecture in "${architectures[@]}"; do
   programs_of[$architecture]=$(deploy/packaging/compile.sh "$architecture")
@@ -31,10 +54,12 @@ done
 
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
-# This form suits dpkg, Helm and image tags, and later commits sort later.
-release=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-version=$release-$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).g$(git rev-parse HEAD | cut -c -7)
-git diff --quiet HEAD || version+=.dirty
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+if [ -z "$key" ]; then
+  # This form suits Helm and image tags, and later commits sort later.
+  version+=-$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).g${commit::7}
+  git diff --quiet HEAD || version+=.dirty
+fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 made=$work/made
@@ -95,7 +120,8 @@ debian_package() {
   install -D -t "$root/DEBIAN" deploy/packaging/debian/{postinst,prerm,postrm}
   (cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum > DEBIAN/md5sums)
   glibc=$(objdump -p "$root"/usr/bin/* | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V | tail -n 1)
-  sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@GLIBC@/$glibc/
+  # To dpkg only a tilde puts a commit's version before that of the release.
+  sed "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$architecture/; s/@GLIBC@/$glibc/
     s/@KIB@/$(($(archive "$root" lib usr | wc -c) / 1024))/" deploy/packaging/debian/control > "$root/DEBIAN/control"
   find "$root" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
   dpkg-deb --root-owner-group -Zgzip --build "$root" "$into/tenure_${version}_$architecture.deb" > /dev/null
@@ -140,6 +166,7 @@ chart() {
 }
 
 echo "$version" > "$made/VERSION"
+[ -z "$key" ] || echo "$commit" > "$made/COMMIT"
 python3 deploy/packaging/notices.py "$made" "$version"
 mkdir "$work/crates"
 python3 -B deploy/packaging/auditable.py "$work/crates"
@@ -165,8 +192,13 @@ multiarch_image
 chart
 [ -z "${TENURE_PGO:-}" ] || install -D -m 0644 -t "$made/pgo" "$TENURE_PGO/profile.tar.gz"
 (cd "$made" && find . -type f -printf '%P\n' | sort | xargs sha256sum > ../SHA256SUMS)
+if [ -n "$key" ]; then
+  require_commit
+  sign < "$work/SHA256SUMS" > "$made/SHA256SUMS.sig"
+fi
 mkdir -p "$out"
-rm -f "$out"/{.,arm64,multiarch}/{tenure-*.tar.gz,tenure_*.deb,tenure-*.oci.tar,tenure-chart-*.tgz} "$out/pgo/profile.tar.gz"
+rm -f "$out"/{.,arm64,multiarch}/{tenure-*.tar.gz,tenure_*.deb,tenure-*.oci.tar,tenure-chart-*.tgz}
+rm -f "$out"/{pgo/profile.tar.gz,COMMIT,SHA256SUMS.sig}
 cp -r "$made"/* "$work/SHA256SUMS" "$out"
 echo "In $out:"
 cat "$out/SHA256SUMS"
