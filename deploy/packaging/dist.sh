@@ -139,6 +139,7 @@ image() {
   echo 'tenure:x:65532:65532::/var/lib/tenure:/nonexistent' > "$root/etc/passwd"
   # Scanners find the versions of Debian's parts in these.
   cat /etc/os-release > "$root/etc/os-release"
+  cat /etc/debian_version > "$root/etc/debian_version"
   if [ "$architecture" = "$native" ]; then
     dpkg-query --status "libc6:$native"
   else
