@@ -5,7 +5,7 @@
   test-install test-signed storm test-clients test-sources fuzz sim sim-backup sim-disasters sim-life \
   sim-embedded sim-operator sim-undo bench bench-smoke bench-cloud bench-fleet bench-crowd bench-progress bench-age soak \
   bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
-  bench-large bench-inside bench-embedded bench-micro bench-quiet-client
+  bench-nodes bench-inside bench-embedded bench-micro bench-quiet-client
 
 test-rust: programs needs-nextest
 	$(NEXTEST) --locked --workspace
@@ -252,8 +252,8 @@ bench-restores: build etcd-tools
 # Measures one control plane of NODES nodes and OBJECTS objects beside etcd. It needs 20 GB of disk.
 OBJECTS ?= 10000000
 NODES ?= 100000
-bench-large: build etcd-tools
-	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/large.sh $(OBJECTS) $(NODES)
+bench-nodes: build etcd-tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/nodes.sh $(OBJECTS) $(NODES)
 
 # Measures the crate `tenure` beside etcd's package `embed`.
 bench-embedded: $(ROCKSDB)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures one control plane of NODES nodes and OBJECTS objects, on Tenure and then on etcd, for
-# docs/reference/measurements.md. `make bench-large` builds the programs that it needs and runs it.
+# docs/reference/measurements.md. `make bench-nodes` builds the programs that it needs and runs it.
 #
 # Each round renews a tenth of the nodes' leases a second, and changes a pod for every twentieth
 # renewal. Five watchers follow each of the two resources. One client lists a page of 10,000 pods a
