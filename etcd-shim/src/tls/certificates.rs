@@ -92,7 +92,7 @@ fn not_after_seconds(der: &CertificateDer<'_>) -> Option<i64> {
 /// Reads the identity in a certificate. `None`: the certificate cannot be read. Its holder must
 /// then be refused, not admitted as a client without a name.
 pub fn read_certificate(der: &CertificateDer<'_>) -> Option<PeerCertificate> {
-    let named = Certificate::read(der).ok()?;
+    let named = Certificate::read_once(der).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
 
     // A tenant that has revoked nothing takes certificates from 1970 on. Go writes the year 1 where

@@ -1,7 +1,7 @@
 //! One certificate, read as Go reads it, and the rules that concern it alone.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openssl::bn::{BigNum, BigNumContext};
@@ -22,6 +22,7 @@ use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo, X509Name, X50
 use crate::der::{self, INTEGER};
 use crate::extensions::Extensions;
 use crate::names::AltName;
+use crate::recent::recent;
 use crate::signature::Scheme;
 
 /// Most bits of the public exponent of RSA, as in Go. A larger one makes each check slow.
@@ -50,6 +51,10 @@ pub struct Certificate {
     signature: Vec<u8>,
     /// `None`: an algorithm that is unknown or broken.
     algorithm: Option<Algorithm>,
+    /// The SHA-256 of its key together with the kind of that key.
+    key_info_digest: [u8; 32],
+    /// That digest of the key which has made its signature, once one was found.
+    signed_with: OnceLock<[u8; 32]>,
 }
 
 /// The name of a subject or of an issuer.
@@ -119,6 +124,16 @@ impl Certificate {
         Certificate::of(der, &parsed).map_err(|wrong| refused(&parsed.subject().to_string(), wrong))
     }
 
+    /// Internal. Reads as [`Certificate::read`] does, unless a recent valid chain had these bytes.
+    ///
+    /// # Errors
+    /// As [`Certificate::read`].
+    #[doc(hidden)]
+    pub fn read_once(der: &[u8]) -> Result<Arc<Self>, CertificateError> {
+        let known = recent().get(der);
+        known.map_or_else(|| Certificate::read(der).map(Arc::new), Ok)
+    }
+
     fn of(der: &[u8], parsed: &X509Certificate<'_>) -> Result<Self, String> {
         if parsed.raw_serial().first().is_some_and(|byte| *byte >= 0x80) {
             return Err("has a negative serial number".to_string());
@@ -142,6 +157,8 @@ impl Certificate {
             signed: parsed.tbs_certificate.as_ref().to_vec(),
             signature: parsed.signature_value.data.to_vec(),
             algorithm: algorithm(&parsed.signature_algorithm),
+            key_info_digest: openssl::sha::sha256(parsed.public_key().raw),
+            signed_with: OnceLock::new(),
         })
     }
 
@@ -198,6 +215,10 @@ impl Certificate {
     }
 
     pub(crate) fn check_signature(&self, issuer: &Certificate) -> Result<(), CertificateError> {
+        if self.signed_with.get() == Some(&issuer.key_info_digest) {
+            return Ok(());
+        }
+
         let algorithm =
             self.algorithm.ok_or_else(|| self.refused("is signed with SHA-1, MD5 or an unknown algorithm"))?;
 
@@ -210,7 +231,12 @@ impl Certificate {
             };
             scheme.is_some_and(|scheme| scheme.verifies(key, &self.signed, &self.signature))
         });
-        if is_signed { Ok(()) } else { Err(CertificateError::BadSignature) }
+        if !is_signed {
+            return Err(CertificateError::BadSignature);
+        }
+
+        self.signed_with.get_or_init(|| issuer.key_info_digest);
+        Ok(())
     }
 
     /// Checks the dates and the critical extensions, as every certificate of a chain needs it.

@@ -33,6 +33,7 @@ pub mod memory;
 mod names;
 mod path;
 mod policies;
+mod recent;
 mod revoked;
 mod roots;
 pub mod sign;

@@ -3,6 +3,8 @@
 //! Several certificates may have the name of an issuer, for instance while a CA is renewed. So the
 //! search tries each, depth first, and ends at the first path that meets all rules.
 
+use std::sync::Arc;
+
 use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, ExtendedKeyPurpose};
 
@@ -31,12 +33,12 @@ pub enum Purpose {
 /// Returns a valid path: the leaf, any of `between`, and one of `trusted`. A leaf that is trusted
 /// itself is a path alone.
 pub(crate) fn find<'a>(
-    leaf: &'a Certificate,
-    between: &'a [Certificate],
-    trusted: &'a [Certificate],
+    leaf: &'a Arc<Certificate>,
+    between: &'a [Arc<Certificate>],
+    trusted: &'a [Arc<Certificate>],
     purpose: Purpose,
     now: UnixTime,
-) -> Result<Vec<&'a Certificate>, CertificateError> {
+) -> Result<Vec<&'a Arc<Certificate>>, CertificateError> {
     leaf.check_valid(now)?;
 
     let (between, why_not_more) = descendants(trusted, between);
@@ -62,7 +64,10 @@ pub(crate) fn find<'a>(
 /// Returns the certificates to which signatures lead from a trusted one, and why a further one was
 /// left out. Only they are searched, so that a stranger cannot have signatures checked with slow
 /// keys of their own.
-fn descendants<'a>(trusted: &'a [Certificate], shown: &'a [Certificate]) -> (Vec<&'a Certificate>, CertificateError) {
+fn descendants<'a>(
+    trusted: &'a [Arc<Certificate>],
+    shown: &'a [Arc<Certificate>],
+) -> (Vec<&'a Arc<Certificate>>, CertificateError) {
     let mut issuers: Vec<_> = trusted.iter().collect();
     let mut rest: Vec<_> = shown.iter().collect();
     let mut found = Vec::new();
@@ -85,19 +90,19 @@ fn descendants<'a>(trusted: &'a [Certificate], shown: &'a [Certificate]) -> (Vec
 }
 
 struct Search<'a> {
-    between: Vec<&'a Certificate>,
-    trusted: &'a [Certificate],
+    between: Vec<&'a Arc<Certificate>>,
+    trusted: &'a [Arc<Certificate>],
     purpose: Purpose,
     now: UnixTime,
     /// The leaf, and the issuers above it that have been accepted so far.
-    path: Vec<&'a Certificate>,
+    path: Vec<&'a Arc<Certificate>>,
     issuers_left: usize,
     comparisons_left: usize,
 }
 
 impl<'a> Search<'a> {
     /// Completes the path, which ends at `last`. After an error it is as it was.
-    fn extend(&mut self, last: &'a Certificate) -> Result<(), CertificateError> {
+    fn extend(&mut self, last: &'a Arc<Certificate>) -> Result<(), CertificateError> {
         let all = self.trusted.iter().map(|root| (root, true)).chain(self.between.iter().map(|other| (*other, false)));
         let mut issuers: Vec<_> = all.filter(|(issuer, _)| issuer.subject.der == last.issuer.der).collect();
         // A key identifier is a hint alone.
@@ -125,7 +130,7 @@ impl<'a> Search<'a> {
     fn pass_through(
         &mut self,
         last: &Certificate,
-        issuer: &'a Certificate,
+        issuer: &'a Arc<Certificate>,
         is_trusted: bool,
     ) -> Result<(), CertificateError> {
         last.check_signature(issuer)?;

@@ -2,6 +2,8 @@
 //!
 //! A trusted certificate is held to its own dates and constraints, at each handshake.
 
+use std::sync::Arc;
+
 use openssl::pkey::Id;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error};
@@ -9,6 +11,7 @@ use x509_parser::time::ASN1Time;
 
 use crate::certificate::{Certificate, KeyDigest, reason_of};
 use crate::path::{self, Purpose};
+use crate::recent::recent;
 
 /// Longest key of RSA that the other end may show, as in Go. A longer one makes each check slow.
 const RSA_BITS_MAX: u32 = 8_192;
@@ -16,7 +19,7 @@ const RSA_BITS_MAX: u32 = 8_192;
 /// Trusted certificates. They are CAs, or certificates that count for their holder alone.
 #[derive(Debug)]
 pub struct Roots {
-    all: Vec<Certificate>,
+    all: Vec<Arc<Certificate>>,
     /// Reasons why further certificates were left out.
     left_out: Vec<String>,
 }
@@ -48,7 +51,7 @@ impl Roots {
     pub fn new(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = Roots { all: Vec::new(), left_out: Vec::new() };
         for der in certificates {
-            match Certificate::read(&der) {
+            match Certificate::read_once(&der) {
                 Ok(root) => roots.all.push(root),
                 Err(error @ CertificateError::BadEncoding) => return Err(error.into()),
                 Err(error) => roots.left_out.push(reason_of(&error)),
@@ -63,7 +66,7 @@ impl Roots {
         for error in &found.errors {
             tracing::warn!(%error, "read a certificate that the system trusts");
         }
-        Roots { all: found.certs.iter().flat_map(|der| Certificate::read(der)).collect(), left_out: Vec::new() }
+        Roots { all: found.certs.iter().flat_map(|der| Certificate::read_once(der)).collect(), left_out: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -106,7 +109,8 @@ impl Roots {
     /// # Errors
     /// The reason why one may not.
     pub fn check_all_may_sign(&self) -> Result<(), String> {
-        let check = |root: &Certificate| root.check_may_sign(true, 0).and_then(|()| root.check_valid(root.not_after));
+        let check =
+            |root: &Arc<Certificate>| root.check_may_sign(true, 0).and_then(|()| root.check_valid(root.not_after));
         self.all.iter().try_for_each(check).map_err(|error| reason_of(&error))?;
         self.left_out.first().cloned().map_or(Ok(()), Err)
     }
@@ -144,9 +148,13 @@ impl Roots {
         }
 
         let path = path::find(&leaf, &between, &self.all, purpose, now)?;
+        for link in &path {
+            recent().keep(link);
+        }
+
         let is_leaf_ca = leaf.extensions.is_ca == Some(true);
         let signers = path.into_iter().skip(if is_leaf_ca { 0 } else { 1 });
-        Ok(signers.map(Certificate::key_digest).collect())
+        Ok(signers.map(|signer| signer.key_digest()).collect())
     }
 
     /// Verifies a server, and that it has the name by which it was called.
@@ -166,8 +174,8 @@ impl Roots {
 }
 
 /// Reads a certificate that the other end shows.
-fn read_shown(der: &CertificateDer<'_>) -> Result<Certificate, CertificateError> {
-    let shown = Certificate::read(der)?;
+fn read_shown(der: &CertificateDer<'_>) -> Result<Arc<Certificate>, CertificateError> {
+    let shown = Certificate::read_once(der)?;
     if shown.key.as_ref().is_some_and(|key| key.id() == Id::RSA && key.bits() > RSA_BITS_MAX) {
         return Err(shown.refused(format!("has a key of more than {RSA_BITS_MAX} bits")));
     }
@@ -227,6 +235,21 @@ mod tests {
         let is_early =
             |error| matches!(error, rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }));
         assert!(early.into_iter().all(|verified| verified.is_err_and(is_early)));
+    }
+
+    #[test]
+    fn a_recent_certificate_counts_only_for_the_ca_that_signed_it() {
+        let now = SystemTime::now();
+        let ([ca, leaf], [namesake, _]) = (authority("ca", now + DAY), authority("ca", now + DAY));
+        let is_recent = || recent().get(&leaf).is_some();
+        let forged = [Err(CertificateError::BadSignature.into()), Err(CertificateError::BadSignature.into())];
+
+        assert_eq!(verified(&roots(&[&namesake]), &leaf, now), forged);
+        assert!(!is_recent());
+        assert_eq!(verified(&roots(&[&ca]), &leaf, now), [Ok(()), Ok(())]);
+        assert!(is_recent());
+        assert_eq!(verified(&roots(&[&namesake]), &leaf, now), forged);
+        assert!(verified(&roots(&[]), &leaf, now).iter().all(Result::is_err));
     }
 
     // Strangers send these bytes before any check. Each change breaks the signature at least.
