@@ -26,8 +26,8 @@ spec:
     spec:
       serviceAccountName: tenure
       automountServiceAccountToken: false
-      # A full member takes this long to send its clients away. ETCD_SHUTDOWN_TIMEOUT must agree.
-      terminationGracePeriodSeconds: 90
+      # tenured needs 25 s more than ETCD_SHUTDOWN_DELAY. With more, set ETCD_SHUTDOWN_TIMEOUT too.
+      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -78,7 +78,6 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             # Time for kube-proxy to drop a deleted pod. Older images would refuse it as a flag.
             - {name: ETCD_SHUTDOWN_DELAY, value: 5s}
-            - {name: ETCD_SHUTDOWN_TIMEOUT, value: 90s}
             # For `kubectl exec … tenurectl`. With an emptyDir, `kubectl drain` refuses the pod.
             - {name: TMPDIR, value: /var/lib/tenure}
           ports:
