@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::placement::{CellPlacement, hosted};
 
-use super::grace::AMPLE_SECONDS;
+use super::grace;
 use super::workload::bytes_of;
 use crate::api::cell::{CellObject, CellObjectStatus};
 use crate::api::managed::ManagedCell;
@@ -32,7 +32,8 @@ const TENANTS_MIN: u64 = 10;
 pub(super) fn set_default(spec: &ManagedCell, status: &mut CellObjectStatus, has_data: bool, stop_seconds: i64) {
     let is_new = !has_data && status.cluster_id.is_none();
     if is_new || status.default_capacity.is_some() {
-        let per_unit = if stop_seconds < AMPLE_SECONDS { TENANTS_PER_HURRIED_UNIT } else { TENANTS_PER_UNIT };
+        let has_time = grace::is_ample(stop_seconds, &spec.extra_args);
+        let per_unit = if has_time { TENANTS_PER_UNIT } else { TENANTS_PER_HURRIED_UNIT };
         let tenants = spec.resources.as_ref().map_or(per_unit, |resources| tenants_for(resources, per_unit));
         status.default_capacity = Some(tenants.cast_signed());
     }
@@ -117,9 +118,9 @@ mod tests {
     fn only_a_new_cell_gets_a_default() {
         let spec = from_value(json!({ "image": "a", "version": "1", "storage": { "size": "1Gi" } })).unwrap();
         let mut status = CellObjectStatus::default();
-        set_default(&spec, &mut status, true, AMPLE_SECONDS);
+        set_default(&spec, &mut status, true, 90);
         assert_eq!(status.default_capacity, None);
-        set_default(&spec, &mut status, false, AMPLE_SECONDS);
+        set_default(&spec, &mut status, false, 90);
         assert_eq!(status.default_capacity, Some(100));
     }
 
@@ -140,7 +141,7 @@ mod tests {
         let spec = from_value(spec).unwrap();
         for (cluster_id, wanted) in [(None, Some(100)), (Some("1f".to_string()), None)] {
             let mut status = CellObjectStatus { cluster_id, ..CellObjectStatus::default() };
-            set_default(&spec, &mut status, false, AMPLE_SECONDS);
+            set_default(&spec, &mut status, false, 90);
             assert_eq!(status.default_capacity, wanted);
         }
     }

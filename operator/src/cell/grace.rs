@@ -18,7 +18,10 @@ const VARIABLE: &str = "ETCD_SHUTDOWN_TIMEOUT";
 const FORMER_SECONDS: i64 = 30;
 
 /// The time of a new cell. It suffices for as many clients as docs/start/sizing.md plans.
-pub(super) const AMPLE_SECONDS: i64 = 90;
+const AMPLE_SECONDS: i64 = 90;
+
+/// The `--shutdown-delay` of the base, for which that time has room.
+const BASE_DELAY: Duration = Duration::from_secs(5);
 
 /// Returns the seconds that the pods of a cell get. `template` is that of the cell's StatefulSet,
 /// and `flags` are the spec's further ones.
@@ -35,14 +38,20 @@ pub(super) fn stop_seconds(template: Option<&PodSpec>, survey: &Survey, flags: &
     default.max(asked)
 }
 
+/// Returns whether members whose pods get these seconds have ample time to send their clients away.
+pub(super) fn is_ample(seconds: i64, flags: &[String]) -> bool {
+    let timeout = duration_of("shutdown-timeout", flags).unwrap_or(Duration::from_secs(seconds.unsigned_abs()));
+    let further_delay = duration_of("shutdown-delay", flags).unwrap_or_default().saturating_sub(BASE_DELAY);
+    timeout.saturating_sub(further_delay).as_secs() >= AMPLE_SECONDS.unsigned_abs()
+}
+
 /// Gives the spec of a pod this time, and tells the member of it.
 pub(super) fn give_time(pod: &mut Value, seconds: i64) {
     pod["terminationGracePeriodSeconds"] = json!(seconds);
 
     // Older images would refuse it as a flag.
-    let variables = pod["containers"][0]["env"].as_array_mut().expect("the base has variables");
-    variables.retain(|variable| variable["name"] != VARIABLE);
     if seconds != FORMER_SECONDS {
+        let variables = pod["containers"][0]["env"].as_array_mut().expect("the base has variables");
         variables.push(json!({ "name": VARIABLE, "value": format!("{seconds}s") }));
     }
 }
@@ -109,9 +118,24 @@ mod tests {
     }
 
     #[test]
+    fn a_delay_or_a_short_timeout_takes_the_time_of_the_clients() {
+        let is_ample = |present, flags: &[&str]| {
+            is_ample(seconds(present, flags), &Vec::from_iter(flags.iter().map(ToString::to_string)))
+        };
+        assert!(is_ample(None, &[]));
+        assert!(is_ample(Some(30), &["--shutdown-timeout=90s"]));
+        assert!(is_ample(None, &["--shutdown-delay=60s", "--shutdown-timeout=145s"]));
+
+        assert!(!is_ample(Some(30), &[]));
+        assert!(!is_ample(Some(95), &["--shutdown-delay=70s"]));
+        assert!(!is_ample(None, &["--shutdown-delay=60s"]));
+        assert!(!is_ample(None, &["--shutdown-timeout=30s"]));
+    }
+
+    #[test]
     fn the_member_is_told_all_but_its_default() {
         for (seconds, told) in [(30, json!([])), (85, json!([{ "name": VARIABLE, "value": "85s" }]))] {
-            let mut pod = json!({ "containers": [{ "env": [{ "name": VARIABLE, "value": "90s" }] }] });
+            let mut pod = json!({ "containers": [{ "env": [] }] });
             give_time(&mut pod, seconds);
             assert_eq!(pod, json!({ "terminationGracePeriodSeconds": seconds, "containers": [{ "env": told }] }));
         }
