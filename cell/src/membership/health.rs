@@ -112,6 +112,12 @@ impl Cell {
         self.other_voters().await.iter().all(|other| other.serves)
     }
 
+    /// Internal. Returns whether another voter serves, and is not about to stop.
+    #[doc(hidden)]
+    pub async fn does_any_peer_serve(&self) -> bool {
+        self.other_voters().await.iter().any(|other| other.serves)
+    }
+
     /// Asks all other voters. Takes less than a second.
     pub(super) async fn other_voters(&self) -> Vec<OtherVoter> {
         let membership = self.0.store.membership();

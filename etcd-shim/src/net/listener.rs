@@ -293,7 +293,7 @@ pub(crate) async fn serve(listener: Listener, services: ListenerServices, mut st
     drop((socket, shared, alive));
 
     tokio::select! {
-        () = departures.send_away(departures.spread(&cell, stop_times)) => {}
+        () = async { departures.send_away(departures.spread(&cell, stop_times).await).await } => {}
         _ = stop.wait_for(|stop| *stop == Stop::Cut) => {}
     }
 

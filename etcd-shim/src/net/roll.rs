@@ -35,7 +35,8 @@ const ASSURED_SPREAD: Duration = Duration::from_secs(10);
 const TIME_ON_ONE_CORE: Duration = Duration::from_millis(5);
 
 /// Memory that docs/start/sizing.md plans for each core. A pod sees all processors of its node, but
-/// a busy node grants only the pod's request. So its memory says more about a member's size.
+/// a busy node grants only the pod's request. So a member counts on one core, or with less memory
+/// on a part of one.
 const BYTES_PER_CORE: usize = 4 << 30;
 
 /// Time that running requests get to end once their connection is told to leave. etcd's own.
@@ -110,10 +111,8 @@ impl MemberSize {
     }
 
     fn time_in_a_crowd(self) -> Duration {
-        let by_processors = TIME_ON_ONE_CORE / self.processors;
         let millicores = u32::try_from(self.memory_bytes / (BYTES_PER_CORE / 1_000)).unwrap_or(u32::MAX);
-        let by_memory = TIME_ON_ONE_CORE * 1_000 / millicores.max(1);
-        by_processors.max(by_memory)
+        TIME_ON_ONE_CORE * 1_000 / millicores.clamp(1, 1_000)
     }
 }
 
@@ -205,11 +204,14 @@ impl Departures {
     }
 
     /// Returns the time over which the connections leave. A member that is alone sends them away at
-    /// once, because its clients wait for its next start.
-    pub(super) fn spread(&self, cell: &Cell, times: StopTimes) -> Duration {
+    /// once, because its clients wait for its next start. A large crowd gets more time only if
+    /// another member serves it, because this one may be cut off.
+    pub(super) async fn spread(&self, cell: &Cell, times: StopTimes) -> Duration {
         let connections: usize = self.groups.iter().map(|group| group.cut.receiver_count()).sum();
         let connections = if cell.raft_status().voters > 1 { connections } else { 0 };
-        times.spread(u32::try_from(connections).unwrap_or(u32::MAX), MemberSize::own())
+        let spread = times.spread(u32::try_from(connections).unwrap_or(u32::MAX), MemberSize::own());
+
+        if spread > ASSURED_SPREAD && !cell.does_any_peer_serve().await { ASSURED_SPREAD } else { spread }
     }
 
     /// Sends one group after the other away. Returns when each has left or is cut.
@@ -265,9 +267,9 @@ mod tests {
         assert_eq!(spread_ms(21_200, POD, (20, 90)), 55_000);
         assert_eq!(spread_ms(u32::MAX, MemberSize { processors: 1, memory_bytes: 0 }, (5, 90)), 70_000);
 
-        // The scarcer resource decides.
-        assert_eq!(spread_ms(42_400, MemberSize { processors: 32, memory_bytes: 16 << 30 }, (5, 90)), 53_000);
-        assert_eq!(spread_ms(10_600, MemberSize { processors: 1, memory_bytes: usize::MAX }, (5, 90)), 53_000);
+        // A pod without limits sees its whole node, and may still get only one core.
+        assert_eq!(spread_ms(10_600, MemberSize { processors: 8, memory_bytes: 64 << 30 }, (5, 90)), 53_000);
+        assert_eq!(spread_ms(2_650, MemberSize { processors: 1, memory_bytes: 1 << 30 }, (5, 90)), 53_000);
     }
 
     #[test]
