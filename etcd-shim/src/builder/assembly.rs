@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use url::Url;
 
-use super::running::Tenure;
+use super::running::{LastListeners, Tenure};
 use super::settings::{Builder, Listen};
 use crate::admin::AdminHost;
 use crate::clients::Clients;
@@ -225,9 +225,14 @@ impl Builder {
 
         let (stop, stopping) = watch::channel(Stop::NotYet);
         let mut serving = JoinSet::new();
+        let mut observed = LastListeners::new();
         // Operators see this member while it waits for the others. Clients wait until it serves.
         for listener in for_operators {
-            cell.supervisor().needed(&mut serving, "listener", serve(listener, services.clone(), stopping.clone()));
+            let (tasks, stopping) = match listener.serves() {
+                Serves::Metrics => (&mut observed.serving, observed.stop.subscribe()),
+                _ => (&mut serving, stopping.clone()),
+            };
+            cell.supervisor().needed(tasks, "listener", serve(listener, services.clone(), stopping));
         }
 
         let domain = self.cell_domain.clone().unwrap_or_default();
@@ -261,7 +266,7 @@ impl Builder {
         }
 
         let shutdown_delay = self.shutdown_delay;
-        Ok(Tenure { cell: followed, addresses, serving, stop, peer_serving, shutdown_delay })
+        Ok(Tenure { cell: followed, addresses, serving, stop, observed, peer_serving, shutdown_delay })
     }
 
     /// Replaces port 0 by the port that the system chose, in the URLs that clients are told.

@@ -25,9 +25,28 @@ pub struct Tenure {
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) serving: JoinSet<()>,
     pub(super) stop: watch::Sender<Stop>,
+    pub(super) observed: LastListeners,
     /// Serves other members.
     pub(super) peer_serving: JoinSet<()>,
     pub(super) shutdown_delay: Option<Duration>,
+}
+
+/// The listeners for metrics. They stop after the others, because a full member needs a minute to
+/// send its clients away, and must not look down meanwhile.
+pub(super) struct LastListeners {
+    pub(super) serving: JoinSet<()>,
+    pub(super) stop: watch::Sender<Stop>,
+}
+
+impl LastListeners {
+    pub(super) fn new() -> Self {
+        LastListeners { serving: JoinSet::new(), stop: watch::Sender::new(Stop::NotYet) }
+    }
+
+    async fn cut(mut self) {
+        self.stop.send_replace(Stop::Cut);
+        while self.serving.join_next().await.is_some() {}
+    }
 }
 
 impl Tenure {
@@ -99,6 +118,8 @@ impl Tenure {
                 served.await;
             }
         }
+
+        self.observed.cut().await;
 
         // Other members are still served, so that one of them can take over.
         self.cell.stop().await;

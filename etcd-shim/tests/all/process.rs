@@ -75,6 +75,32 @@ fn a_watch_that_goes_on_does_not_hold_up_the_end_for_ever() {
 }
 
 #[test]
+fn metrics_are_served_until_the_clients_have_left() {
+    loop {
+        let (dir, mut command) = (tempfile::tempdir().unwrap(), tenured());
+        command.arg("--listen-metrics-urls=http://127.0.0.1:0");
+        let mut server = Server::spawn(command, &dir.path().join("d"), &[]);
+        let _watch = open_watch(&server);
+        let began = Instant::now();
+        server.signal(Signal::TERM);
+        while TcpStream::connect(server.addresses[0]).is_ok() {}
+
+        let mut metrics = String::new();
+        let asked = TcpStream::connect(server.addresses[1]).and_then(|mut stream| {
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+            stream.read_to_string(&mut metrics)
+        });
+        if metrics.contains("etcd_server_has_leader") {
+            server.signal(Signal::INT);
+            assert!(server.ends_well());
+            return;
+        }
+        // On a machine that stalled, the watch was cut first.
+        assert!(began.elapsed() >= DRAIN_TIMEOUT, "{asked:?}");
+    }
+}
+
+#[test]
 fn whoever_asks_twice_does_not_wait_for_clients() {
     loop {
         let dir = tempfile::tempdir().unwrap();
