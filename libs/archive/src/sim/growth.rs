@@ -342,6 +342,31 @@ async fn a_damaged_amendment_counts_as_missing_settings() {
     assert!(rig.backup(&store).may_lack_settings().await.unwrap());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_tenant_that_compresses_is_copied_again_only_when_its_changes_outgrow_it() {
+    const KEYS: usize = 100;
+    let mut rig = Rig::with_tenants(1, Sizes { section_bytes: 10_000, changes_bytes: 0, ..Sizes::default() }).await;
+    let tenant = rig.id("t0");
+
+    // Returns the newest copy after so many puts.
+    let write = async |rig: &mut Rig, puts: usize| {
+        for number in 0..puts {
+            rig.propose(tenant, Command::Put(PutRequest::new(format!("key{}", number % KEYS), vec![7; 10_000])));
+        }
+        rig.live(8).await;
+        let parts = rig.folder().list(&["copies"]).await.unwrap().parts;
+        parts.iter().map(|part| part.name.copy).filter(|copy| copy.tenant == tenant.0).max().unwrap()
+    };
+
+    let copy = write(&mut rig, KEYS).await;
+    assert_eq!(write(&mut rig, KEYS / 2).await, copy);
+
+    // A new leader knows the copy only from a listing.
+    rig.cell.elect(1);
+    assert_eq!(write(&mut rig, KEYS / 2).await, copy);
+    assert_ne!(write(&mut rig, 2 * KEYS).await, copy);
+}
+
 /// Returns a cell that has one tenant, long after it has deleted so many others.
 async fn after_deletions(count: usize) -> Rig {
     let mut rig = Rig::with_tenants(count + 1, Sizes { section_bytes: 1 << 20, pack_bytes: 1 << 20, ..SIZES }).await;

@@ -181,12 +181,13 @@ impl<L: Leader> Upkeep<L> {
 
     /// Notes which of the unlisted copies the store has. The tenants are as before the listing.
     fn find_copies(&self, believed: &BTreeMap<u32, Tracked>, inventory: &Inventory, chain: &Chain) {
+        let sizes = &self.0.keeper.sizes;
         let mut known = self.0.known.lock();
         let next = known.head.map_or(self.0.first - 1, |head| head.last + 1);
         for (id, before) in believed {
             let Some(tracked) = known.tenants.get_mut(id).filter(|now| now.copy.is_unlisted()) else { continue };
             tracked.copy = match chain.present_copy(inventory, &self.0.folder.keys, &before.listed) {
-                Some(copy) => PresentCopy::Whole(copy.name, copy.bytes()),
+                Some(copy) => PresentCopy::Whole(copy.name, sizes.unpacked_bytes(copy.parts.len(), copy.bytes())),
                 None => PresentCopy::Awaited(Uncopied::new(0, next, false)),
             };
         }

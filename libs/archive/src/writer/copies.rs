@@ -206,8 +206,8 @@ impl<L: Leader> Copies<L> {
     }
 }
 
-/// Writes the parts of a copy, and returns their length. `None`: the tenant has reclaimed changes
-/// that the copy needs, or has another salt.
+/// Writes the parts of a copy, and returns their length before compression. `None`: the tenant has
+/// reclaimed changes that the copy needs, or has another salt.
 async fn write<L: Leader>(
     session: &Session<L>,
     state: PastState<L::View>,
@@ -242,6 +242,7 @@ async fn write<L: Leader>(
     let key = Arc::new(folder.key(copy.key, &salt)?);
     let bytes_max = session.keeper.sizes.section_bytes;
     let mut marks = vec![mark];
+    let mut parts = 0;
     let mut bytes = 0;
     for number in 0.. {
         let key = Arc::clone(&key);
@@ -257,11 +258,12 @@ async fn write<L: Leader>(
 
         folder.put(&part.place(), content.into()).await?;
         session.keeper.count(part.bytes);
+        parts += 1;
         bytes += part.bytes;
         pieces = rest;
         if part.is_last {
             break;
         }
     }
-    Ok(Some(bytes))
+    Ok(Some(session.keeper.sizes.unpacked_bytes(parts, bytes)))
 }

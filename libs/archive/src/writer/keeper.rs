@@ -74,6 +74,14 @@ impl Default for Sizes {
     }
 }
 
+impl Sizes {
+    /// Returns the least that a copy has before compression. Its names tell only the stored bytes,
+    /// but each part before the last has a whole section.
+    pub(super) fn unpacked_bytes(&self, parts: usize, stored_bytes: u64) -> u64 {
+        stored_bytes.max(parts.saturating_sub(1) as u64 * self.section_bytes as u64)
+    }
+}
+
 /// The state of the backup, as its writer knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -213,7 +221,7 @@ pub(super) struct Tracked {
 /// The copy from which a tenant's present can be restored.
 #[derive(Clone, Copy)]
 pub(super) enum PresentCopy {
-    /// With its length.
+    /// With its length before compression, as changes are counted.
     Whole(CopyName, u64),
     Awaited(Uncopied),
     /// An earlier writer may have made it, and this one has not listed the copies yet.
