@@ -28,7 +28,8 @@ const KUBECTL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest wait for a member to accept or refuse the certificate. The call is sent then.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest time for a call. Members end all calls but a compaction earlier than that.
+/// Longest time for a call. Members end all calls earlier than that, but for a compaction and a
+/// hash. Those go on, and a repeated call waits for the rest.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a connection with a call is checked while nothing arrives, and how long the member may

@@ -5,15 +5,11 @@
 //! between. So a restore is the same whether the history comes from a file, from the backup or from
 //! another cell.
 
-use std::collections::HashSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use sha2::{Digest as _, Sha256};
 use tenure_admin_api::described::describe_tenant;
 use tenure_admin_api::v1::{self as api, list_backup_keys_response};
 use tenure_archive::{ArchiveError, KeyUse, PastFacts, PastPart, StoredBackup, Until};
@@ -21,7 +17,7 @@ use tenure_cell::StatusReason;
 use tenure_cell::archive::Archiving;
 use tenure_cell::error::CellError;
 use tenure_cell::now_ms;
-use tenure_storage::{ArrivalRefusal, KeyRange, RangeRequest, Refusal, Revision, TenantId};
+use tenure_storage::{ArrivalRefusal, Refusal, Revision, TenantId};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -361,52 +357,4 @@ impl AdminCalls {
 
         Ok(api::ShredTenantResponse { uid, versioned_objects, unread_folders })
     }
-
-    pub(super) async fn hash_restore(
-        &self,
-        request: api::HashRestoreRequest,
-    ) -> Result<api::HashTenantResponse, Status> {
-        let take = |(hash, keys): &mut (Sha256, u64), stored: &[u8]| {
-            add_key(hash, stored);
-            *keys += 1;
-        };
-        let (hash, keys) = self.cell.fold_arrived(TenantId(request.id), (Sha256::new(), 0), take).await?;
-        Ok(api::HashTenantResponse { sha256: hash.finalize().to_vec(), revision: 0, keys })
-    }
-
-    pub(super) async fn match_restore(
-        &self,
-        request: api::MatchRestoreRequest,
-    ) -> Result<api::MatchRestoreResponse, Status> {
-        let wanted = HashSet::<Vec<u8>>::from_iter(request.sha256);
-        let take = |(wanted, matching): &mut (HashSet<Vec<u8>>, u64), stored: &[u8]| {
-            *matching += u64::from(wanted.contains(&Sha256::digest(stored)[..]));
-        };
-        let (_, matching_keys) = self.cell.fold_arrived(TenantId(request.id), (wanted, 0), take).await?;
-        Ok(api::MatchRestoreResponse { matching_keys })
-    }
-
-    pub(super) async fn hash_tenant(&self, request: api::HashTenantRequest) -> Result<api::HashTenantResponse, Status> {
-        let tenant = self.tenant(&request.name).await?;
-        let revision = Some(request.revision).filter(|revision| *revision != 0);
-
-        let hashed = tenant.read(move |reader| {
-            let mut hash = Sha256::new();
-            let everything = KeyRange::From(Bytes::from_static(b"\0"));
-            let range = RangeRequest { revision, ..RangeRequest::new(everything) };
-            let found = reader.range_uncounted(&range, &mut |stored: &[u8]| {
-                add_key(&mut hash, stored);
-                ControlFlow::Continue(())
-            })?;
-            Ok((hash.finalize().to_vec(), found))
-        });
-
-        let (sha256, found) = tenant.answered(hashed.await?)?;
-        Ok(api::HashTenantResponse { sha256, revision: found.read_revision, keys: found.count })
-    }
-}
-
-fn add_key(hash: &mut Sha256, stored: &[u8]) {
-    hash.update((stored.len() as u64).to_le_bytes());
-    hash.update(stored);
 }

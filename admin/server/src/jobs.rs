@@ -1,4 +1,4 @@
-//! Work that may take longer than a call: copies of tenants, and restores from the backup.
+//! Work that may take longer than a call: copies of tenants, restores from the backup, and hashes.
 //!
 //! A task of its own does it, and each call waits for the task for a while. A call at another
 //! member finds no task there and begins one, which goes on where the first one was. The cell takes
@@ -44,14 +44,24 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
             .find_map(|(_, of)| of.borrow().as_ref()?.as_ref().ok().filter(|done| is_wanted(done)).cloned())
     }
 
-    /// Begins the job, unless the same request has begun it. A result that is remembered counts
-    /// only if it `still_holds`. Returns `None` if the job does not end in time.
+    /// Does what [`Jobs::run_to_end`] does. Returns `None` if the job does not end in time.
     pub(crate) async fn run(
         &self,
         request: Q,
         still_holds: impl Fn(&T) -> bool,
         job: impl Future<Output = Result<T, Status>> + Send + 'static,
     ) -> Result<Option<T>, Status> {
+        timeout(JOB_WAIT, self.run_to_end(request, still_holds, job)).await.ok().transpose()
+    }
+
+    /// Begins the job, unless the same request has begun it, and waits for it. A result that is
+    /// remembered counts only if it `still_holds`.
+    pub(crate) async fn run_to_end(
+        &self,
+        request: Q,
+        still_holds: impl Fn(&T) -> bool,
+        job: impl Future<Output = Result<T, Status>> + Send + 'static,
+    ) -> Result<T, Status> {
         let mut outcome = {
             let mut running = self.0.lock();
             let counts =
@@ -81,12 +91,9 @@ impl<Q: PartialEq + Send + 'static, T: Clone + Send + Sync + 'static> Jobs<Q, T>
             }
         };
 
-        match timeout(JOB_WAIT, outcome.wait_for(Option::is_some)).await {
-            Ok(Ok(ended)) => ended.clone().transpose(),
-            // The task ended without a result, because the member stops.
-            Ok(Err(_)) => Err(Status::unavailable("etcdserver: server stopped")),
-            Err(_) => Ok(None),
-        }
+        // The task ends without a result if the member stops.
+        let ended = outcome.wait_for(Option::is_some).await.ok().and_then(|ended| ended.clone());
+        ended.unwrap_or_else(|| Err(Status::unavailable("etcdserver: server stopped")))
     }
 }
 
@@ -100,5 +107,16 @@ mod tests {
         let failure = jobs.run("copy", |_| true, async { panic!("planted") }).await.unwrap_err();
         assert_eq!(failure.message(), "the task job panicked: planted");
         assert_eq!(jobs.run("copy", |_| true, async { Ok(7) }).await.unwrap(), Some(7));
+    }
+
+    #[tokio::test]
+    async fn a_repeated_call_gets_the_result_of_one_that_was_given_up() {
+        let jobs = Jobs::default();
+        let (end, ended) = tokio::sync::oneshot::channel();
+        let first = jobs.run_to_end("hash", |_| true, async { Ok(ended.await.unwrap()) });
+        assert!(futures::FutureExt::now_or_never(first).is_none());
+
+        end.send(7).unwrap();
+        assert_eq!(jobs.run_to_end("hash", |_| true, async { Ok(8) }).await.unwrap(), 7);
     }
 }

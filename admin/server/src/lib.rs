@@ -19,7 +19,8 @@
 //! | `backups.rs` | reads the cell's backup, restores from it, and shreds |
 //! | `keys/` | reads the changes of a tenant's keys, and writes keys back |
 //! | `moves.rs` | takes the steps by which a tenant changes its cell |
-//! | `jobs.rs` | copies and restores tenants, whether a client waits or not |
+//! | `hashes.rs` | reads all keys of a tenant or of a restore, for a comparison |
+//! | `jobs.rs` | copies, restores and hashes tenants, whether a client waits or not |
 //! | [`issuer`] | signs certificates for tenants and administrators |
 //! | `audit.rs` | logs each call and each refused connection |
 //! | `reasons.rs` | gives each refusal its reason |
@@ -41,6 +42,7 @@ mod cluster_version;
 mod convert;
 mod credentials;
 mod evidence;
+mod hashes;
 pub mod issuer;
 mod jobs;
 mod keys;

@@ -127,6 +127,7 @@ pub(super) struct AdminCalls {
     pub(super) started_at_ms: i64,
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
     pub(super) restores: crate::backup_jobs::BackupRestores,
+    pub(super) hashes: crate::hashes::HashJobs,
     pub(super) scans: Arc<Semaphore>,
     pub(super) labels: parking_lot::Mutex<crate::label_index::LabelIndex>,
 }
@@ -159,6 +160,7 @@ impl AdminService {
             started_at_ms: now_ms(),
             clones: Jobs::default(),
             restores: Default::default(),
+            hashes: Default::default(),
             scans: Arc::new(Semaphore::new(BACKUP_SCANS_MAX)),
             labels: Default::default(),
         };

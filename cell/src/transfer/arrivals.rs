@@ -12,8 +12,8 @@ use tenure_storage::engine::Pacing;
 use tenure_storage::piece::PIECE_BYTES;
 use tenure_storage::profile::STOPPED_LABEL;
 use tenure_storage::{
-    Arrival, ArrivalCommand, ArrivalRefusal, CellRecord, Command, HistoryEnd, Labels, LifeCommand, Outcome, Piece,
-    Refusal, Reply, Revision, Rules, TenantId, TenantLimits, next_second_ms,
+    Arrival, ArrivalCommand, ArrivalRefusal, CellRecord, Command, HistoryEnd, KeyRange, Labels, LifeCommand, Outcome,
+    Piece, Refusal, Reply, Revision, Rules, TenantId, TenantLimits, next_second_ms,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
@@ -274,6 +274,21 @@ impl Cell {
     pub async fn fold_arrived<T: Send + 'static>(
         &self,
         id: TenantId,
+        state: T,
+        take: fn(&mut T, &[u8]),
+    ) -> Result<T, CellError> {
+        self.fold_arrived_in(id, KeyRange::From(Bytes::new()), state, take).await
+    }
+
+    /// Internal. Does what [`Cell::fold_arrived`] does, for the keys of a range.
+    ///
+    /// # Errors
+    /// [`ArrivalRefusal::NotFound`].
+    #[doc(hidden)]
+    pub async fn fold_arrived_in<T: Send + 'static>(
+        &self,
+        id: TenantId,
+        range: KeyRange,
         mut state: T,
         take: fn(&mut T, &[u8]),
     ) -> Result<T, CellError> {
@@ -283,7 +298,7 @@ impl Cell {
         }
         let store = self.0.store.clone();
         let read = move || {
-            let read = store.arrived_keys(id, &mut |stored: &[u8]| {
+            let read = store.arrived_keys_in(id, &range, &mut |stored: &[u8]| {
                 take(&mut state, stored);
                 ControlFlow::Continue(())
             });

@@ -12,7 +12,7 @@ use super::error::TransferError;
 use super::progress::{Progress, ProgressEvent, Reporter, Step, TransferNotice};
 use super::writer::{HistoryWriter, NewTenant, cancel, is_other_source};
 use crate::cells::{CellsError, Reached};
-use crate::fleet::{AdminRefusal, CellClient, Residence, call};
+use crate::fleet::{AdminRefusal, CellClient, Residence, call, retry};
 
 /// The steps for each tenant.
 pub const STEPS: [Step; 5] = [Step::Begin, Step::Write, Step::Open, Step::Compare, Step::DeleteCopy];
@@ -110,7 +110,7 @@ async fn verify_one(
             let end = past.write(&mut writer).await?;
             writer.open(&end.end, false).await?;
             report.step(Step::Compare).await;
-            Ok(compare(writer.cell, name, &copy, &past.facts).await?)
+            Ok(compare(writer.cell, name, &copy, end.end.revision, &past.facts).await?)
         };
         let verified = verified.await;
 
@@ -137,20 +137,31 @@ async fn delete_copy(cell: &mut Reached, copy: &str, id: u32) -> Result<(), Cell
     cancelled
 }
 
-async fn compare(cell: &mut Reached, name: &str, copy: &str, facts: &PastFacts) -> Result<Verified, CellsError> {
+/// Both hashes name the revision, because a repeated call goes on only for the same one.
+async fn compare(
+    cell: &mut CellClient,
+    name: &str,
+    copy: &str,
+    revision: i64,
+    facts: &PastFacts,
+) -> Result<Verified, CellsError> {
     let is_here = cell.tenant(name).await?.is_some_and(|now| Residence::of(&now).is_served() && is_same(&now, facts));
-    let of_copy = call!(cell.hash_tenant(api::HashTenantRequest { name: copy.to_string(), revision: 0 }))?;
+    let request = |name: &str| api::HashTenantRequest { name: name.to_string(), revision };
 
-    let now = api::HashTenantRequest { name: name.to_string(), revision: of_copy.revision };
-    let comparison = match cell.client.hash_tenant(now).await {
-        _ if !is_here => Comparison::TenantGone,
-        Ok(answer) if answer.get_ref().sha256 == of_copy.sha256 => Comparison::Equal,
-        Ok(_) => Comparison::Different,
-        Err(status) if status.code() == Code::NotFound => Comparison::TenantGone,
-        Err(status) if AdminRefusal::of(&status) == AdminRefusal::Compacted => Comparison::Compacted,
+    // The tenant comes first, because its kube-apiserver compacts that revision within minutes.
+    let of_tenant = if is_here { Some(retry!(cell.hash_tenant(request(name)))) } else { None };
+    let of_copy = retry!(cell.hash_tenant(request(copy)))?;
+
+    let has_code = |error: &CellsError, code| error.status().is_some_and(|status| status.code() == code);
+    let comparison = match of_tenant {
+        None => Comparison::TenantGone,
+        Some(Ok(answer)) if answer.sha256 == of_copy.sha256 => Comparison::Equal,
+        Some(Ok(_)) => Comparison::Different,
+        Some(Err(error)) if has_code(&error, Code::NotFound) => Comparison::TenantGone,
+        Some(Err(error)) if error.refusal() == Some(AdminRefusal::Compacted) => Comparison::Compacted,
         // The backup has a revision that the tenant has not reached.
-        Err(status) if status.code() == Code::OutOfRange => Comparison::Different,
-        Err(status) => return Err(cell.cell.call_error(status)),
+        Some(Err(error)) if has_code(&error, Code::OutOfRange) => Comparison::Different,
+        Some(Err(error)) => return Err(error),
     };
     Ok(Verified { tenant: name.to_string(), keys: of_copy.keys, revision: of_copy.revision, comparison })
 }

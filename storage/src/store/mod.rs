@@ -203,7 +203,16 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// Any [`Fault`] stops this member.
     pub fn arrived_keys(&self, tenant: TenantId, sink: &mut dyn Sink) -> Result<(), Fault> {
-        KeysAt { reader: &self.engine.view(), tenant, at: read::NEWEST }.visit(&KeyRange::From(Bytes::new()), sink)
+        self.arrived_keys_in(tenant, &KeyRange::From(Bytes::new()), sink)
+    }
+
+    /// Internal. Does what [`Store::arrived_keys`] does, for the keys of a range.
+    ///
+    /// # Errors
+    /// Any [`Fault`] stops this member.
+    #[doc(hidden)]
+    pub fn arrived_keys_in(&self, tenant: TenantId, range: &KeyRange, sink: &mut dyn Sink) -> Result<(), Fault> {
+        KeysAt { reader: &self.engine.view(), tenant, at: read::NEWEST }.visit(range, sink)
     }
 
     /// Returns the deleted tenants whose space is still being reclaimed, with their former names.

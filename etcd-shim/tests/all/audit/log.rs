@@ -294,7 +294,7 @@ fn cases(authority: &client::Authority) -> Vec<Case> {
         case("RestoreFromBackup", &back, "hooli", "at_seconds=7 id=9", "FailedPrecondition"),
         case("CompactRestore", &api::CompactRestoreRequest { id: 9, revision: 2 }, "", "id=9 revision=2", "OK"),
         case("HashRestore", &api::HashRestoreRequest { id: 9 }, "", "id=9", "NotFound"),
-        case("MatchRestore", &api::MatchRestoreRequest { id: 9, sha256: Vec::new() }, "", "id=9", "NotFound"),
+        case("MatchRestore", &api::MatchRestoreRequest { id: 9, ..Default::default() }, "", "id=9", "NotFound"),
         case("FinishWholeRestore", &whole, "hooli", "id=9 replace_data=true", "InvalidArgument"),
         case("ShredTenant", &shred, "hooli", r#"uid="4a""#, "FailedPrecondition"),
         case("ShredInFolders", &shred_more, "hooli", r#"uid="4a" folder="f""#, "FailedPrecondition"),

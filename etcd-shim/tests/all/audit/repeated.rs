@@ -153,7 +153,7 @@ fn cases(ca_pem: String, now_ms: i64) -> Vec<Case> {
         case("BeginRestore", &begin("stark"), Again::NotThisCall),
         case("CompactRestore", &api::CompactRestoreRequest { id: 7, revision: 1 }, Again::Same),
         case("HashRestore", &api::HashRestoreRequest { id: 7 }, Again::Same),
-        case("MatchRestore", &api::MatchRestoreRequest { id: 7, sha256: Vec::new() }, Again::Same),
+        case("MatchRestore", &api::MatchRestoreRequest { id: 7, ..Default::default() }, Again::Same),
         case("FinishWholeRestore", &whole, Again::Same),
         case("AdoptCell", &adopt, Again::Same),
         case("DowngradeCell", &api::DowngradeCellRequest::default(), Again::Same),

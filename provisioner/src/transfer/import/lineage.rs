@@ -16,7 +16,7 @@ use crate::fleet::{AdminRefusal, retry};
 use crate::transfer::error::TransferError;
 use crate::transfer::writer::HistoryWriter;
 
-/// Keys that one call compares. The cell reads the whole copy for each call.
+/// Keys that one call compares. The cell reads the copy from the first of them to the last.
 const BATCH_KEYS: usize = 50_000;
 
 /// Keys of which the watch of a kine may have left a change out.
@@ -120,20 +120,20 @@ async fn compare(source: &mut EtcdSource, writer: &mut HistoryWriter<'_>) -> Res
     let mut matching = 0;
     let mut surviving_keys = 0;
     loop {
-        let mut sha256 = Vec::new();
-        while sha256.len() < BATCH_KEYS
+        let mut request = api::MatchRestoreRequest { id: writer.id, ..Default::default() };
+        while request.sha256.len() < BATCH_KEYS
             && let Some(page) = source.present_page(&mut pages, writer.cell.retry, |_| {}).await?
         {
             surviving_keys += page.iter().filter(|key| was_created_by(key, last_revision)).count() as u64;
-            let older = page.iter().filter(|key| key.at.main < last_revision);
-            sha256.extend(older.map(|key| Sha256::digest(&key.stored).to_vec()));
+            for older in page.iter().filter(|key| key.at.main < last_revision) {
+                add_to(&mut request, older);
+            }
         }
-        if sha256.is_empty() {
+        if request.sha256.is_empty() {
             return Ok(Comparison { kinship: Kinship::of(unchanged, matching, source.etcd.is_kine()), surviving_keys });
         }
 
-        unchanged += sha256.len() as u64;
-        let request = api::MatchRestoreRequest { id: writer.id, sha256 };
+        unchanged += request.sha256.len() as u64;
         let cell = &mut *writer.cell;
         match retry!(cell.match_restore(request.clone())) {
             Err(error) if error.refusal() == Some(AdminRefusal::UnknownCall) => {
@@ -142,6 +142,18 @@ async fn compare(source: &mut EtcdSource, writer: &mut HistoryWriter<'_>) -> Res
             answer => matching += answer?.matching_keys,
         }
     }
+}
+
+/// Adds a key to those that a request compares. A kine's database may list keys in any order.
+fn add_to(request: &mut api::MatchRestoreRequest, change: &PastChange) {
+    let key = KeyValue::decode(&change.stored).map_or(&[][..], |decoded| decoded.key);
+    if request.sha256.is_empty() || *key < *request.first_key {
+        request.first_key = key.to_vec();
+    }
+    if *key > *request.last_key {
+        request.last_key = key.to_vec();
+    }
+    request.sha256.push(Sha256::digest(&change.stored).to_vec());
 }
 
 fn was_created_by(key: &PastChange, revision: i64) -> bool {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
+use sha2::{Digest as _, Sha256};
 use tenure_admin_api::v1 as api;
 use tenure_archive::{Archive, OperatorKeys, StoredBackup};
 use tenure_etcd_client::{Etcd, EtcdAddress};
@@ -18,7 +19,7 @@ use tenure_provisioner::transfer::restore::{self, Comeback, check_file, from_bac
 use tenure_provisioner::transfer::snapshot::all::{Saver, list};
 use tenure_provisioner::transfer::verify::{self, Comparison, verify};
 use tenure_provisioner::transfer::{NewTenant, Progress, Silent, Step, TransferError};
-use tenure_storage::CellRecord;
+use tenure_storage::{CellRecord, TenantId};
 
 use super::fleet::{Steps, TestCell, new_tenant, stop_before};
 use crate::tenurectl::tenurectl;
@@ -94,6 +95,28 @@ async fn an_import_goes_on_after_any_step() {
     }))
     .await;
     assert_eq!(cell.unfinished().await.first(), None);
+}
+
+/// Otherwise an import that goes on would read its whole copy for each batch of keys.
+#[tokio::test]
+async fn a_copy_is_compared_only_between_the_keys_of_a_batch() {
+    let (cell, address) = &with_etcd().await;
+    stop_before(Step::Follow, async |progress| {
+        let source =
+            EtcdSource::connect(address.clone(), KeySelection::default(), false, cell.dir.path().into()).await?;
+        import::import(&mut cell.admin("cell").await, new_tenant("copy"), source, None, true, progress).await
+    })
+    .await;
+
+    let id = cell.unfinished().await[0];
+    let take = |hashes: &mut Vec<Vec<u8>>, stored: &[u8]| hashes.push(Sha256::digest(stored).to_vec());
+    let sha256 = cell.member.cell().fold_arrived(TenantId(id), Vec::new(), take).await.unwrap();
+    for (first, last, matching) in [("", "", 2), ("a", "b", 2), ("a", "a", 1), ("b", "", 1), ("c", "d", 0)] {
+        let request =
+            api::MatchRestoreRequest { id, sha256: sha256.clone(), first_key: first.into(), last_key: last.into() };
+        let answer = cell.admin("cell").await.client.match_restore(request).await.unwrap();
+        assert_eq!(answer.get_ref().matching_keys, matching, "{first} to {last}");
+    }
 }
 
 #[tokio::test]
@@ -212,6 +235,25 @@ async fn a_verification_succeeds_beside_the_copies_of_stopped_ones() {
         stop_before(step, run).await;
         assert_eq!(run(&Silent).await.unwrap()[0].comparison, Comparison::Equal, "{step:?}");
     }
+}
+
+/// The hash of a large tenant takes longer than a call, so it would never end if each call began anew.
+#[tokio::test]
+async fn a_repeated_hash_reads_the_tenant_again_only_after_a_write() {
+    let cell = TestCell::start("").await;
+    let client = cell.filled("acme").await;
+    let tenant = cell.member.cell().tenant("acme").unwrap();
+
+    // A result is remembered for some seconds, which a busy machine may let pass.
+    let mut is_read_once = false;
+    for _ in 0..10 {
+        let first = (cell.content("acme").await, tenant.read_time());
+        is_read_once |= (cell.content("acme").await, tenant.read_time()) == first;
+
+        client.put("a", "later").await.unwrap();
+        assert_ne!(cell.content("acme").await, first.0);
+    }
+    assert!(is_read_once);
 }
 
 #[tokio::test]
