@@ -5,7 +5,7 @@
   test-install test-signed storm test-clients test-sources fuzz sim sim-backup sim-disasters sim-life \
   sim-embedded sim-operator sim-undo bench bench-smoke bench-cloud bench-fleet bench-crowd bench-progress bench-age soak \
   bench-instructions bench-transfers bench-stages bench-growth bench-reclaim bench-mirror bench-restores \
-  bench-nodes bench-inside bench-embedded bench-micro bench-quiet-client
+  bench-large bench-nodes bench-inside bench-embedded bench-micro bench-quiet-client
 
 test-rust: programs needs-nextest
 	$(NEXTEST) --locked --workspace
@@ -248,6 +248,11 @@ bench-transfers: build tools
 SCALE ?= 1
 bench-restores: build etcd-tools
 	$(RELEASE)/tenure-bench restores --programs $(RELEASE) --tools $(TENURE_TOOLS) --scale $(SCALE) $(ARGS)
+
+# Measures one tenant of 3 and of 30 GB beside etcd. It needs 40 GB of disk. RUNS="tenured:0.3
+# tenured:3" chooses the stores and their GB.
+bench-large: build etcd-tools
+	PATH=$(RELEASE):$(abspath $(TENURE_TOOLS)):$$PATH benches/large.sh $(RUNS)
 
 # Measures one control plane of NODES nodes and OBJECTS objects beside etcd. It needs 20 GB of disk.
 OBJECTS ?= 10000000

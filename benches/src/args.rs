@@ -96,7 +96,7 @@ pub(crate) struct RunArgs {
     /// to the first.
     #[arg(long, default_value_t = 1.0)]
     pub(crate) zipf: f64,
-    /// Watchers, for watch, kube-watched and mixed.
+    /// Watchers, for watch, kube-watched, mixed and update-pods.
     #[arg(long, default_value_t = 100)]
     pub(crate) watchers: u64,
     /// Seconds of load before the measurement.
@@ -105,9 +105,15 @@ pub(crate) struct RunArgs {
     /// Measured seconds.
     #[arg(long, default_value_t = 5.0)]
     pub(crate) duration: f64,
+    /// End earlier, once so many requests are answered. Those of the warm-up count.
+    #[arg(long)]
+    pub(crate) requests: Option<u64>,
     /// Prefix of all keys.
     #[arg(long, default_value = "/bench/")]
     pub(crate) prefix: String,
+    /// Give all workloads the same keys; otherwise each adds its name to the prefix.
+    #[arg(long)]
+    pub(crate) same_keys: bool,
     /// Use the keys of an earlier run instead of creating them.
     #[arg(long)]
     pub(crate) filled: bool,

@@ -84,7 +84,8 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
             watchers: args.watchers,
             warm_up: Duration::from_secs_f64(args.warm_up),
             duration: Duration::from_secs_f64(args.duration),
-            prefix: format!("{}{}/", args.prefix, workload.name()),
+            requests: args.requests,
+            prefix: if args.same_keys { args.prefix.clone() } else { format!("{}{}/", args.prefix, workload.name()) },
             cut: cut.clone(),
         };
         let bar = progress_bar();

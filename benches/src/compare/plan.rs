@@ -203,6 +203,7 @@ pub(super) fn base(plan: &Plan, workload: Workload) -> Load {
         warm_up: plan.extent.warm_up,
         duration: plan.extent.duration,
         prefix: format!("/bench/{}/", workload.name()),
+        requests: None,
         cut: None,
     }
 }

@@ -15,6 +15,7 @@ use tenure_etcd_shim::proto::etcdserverpb::{
 };
 
 use super::keyspace::{Keyspace, STAMP_BYTES, number_of};
+use super::pods;
 use super::workload::Workload;
 use crate::wire::fields::{integer, submessages};
 
@@ -68,6 +69,10 @@ enum Current {
     Txn {
         tenant: usize,
         key: u64,
+        succeeded: bool,
+    },
+    /// A txn whose key's revision is not kept.
+    Pod {
         succeeded: bool,
     },
     /// The revisions of all keys of the tenant.
@@ -146,6 +151,14 @@ impl Client {
             Workload::LeaseKeepAlive => Request::LeaseKeepAlive(LeaseKeepAliveRequest { id: self.lease }),
             Workload::Mixed => self.mixed(tenant),
             Workload::Fill => return self.fill(),
+            Workload::CreatePods => {
+                let (tenant, number) = self.space.next_scattered()?;
+                return Some(Next { tenant, request: self.write_pod(tenant, number, CompareResult::Equal) });
+            }
+            // A client's own generator would choose the same pods in the next run.
+            Workload::UpdatePods => {
+                self.write_pod(tenant, rand::random_range(0..self.space.keys), CompareResult::Greater)
+            }
         };
         Some(Next { tenant, request })
     }
@@ -180,6 +193,18 @@ impl Client {
         let mod_revision = self.space.mod_revision(tenant, number);
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         Request::Txn(if_unchanged(key, mod_revision, request_op::Request::RequestPut(put)))
+    }
+
+    /// The txn of kube-apiserver, but its guard compares the mod revision with 0. That costs a
+    /// server the same, and needs no list of a million revisions first.
+    fn write_pod(&mut self, tenant: usize, number: u64, guard: CompareResult) -> Request {
+        self.current = Current::Pod { succeeded: false };
+        let key = self.space.key(tenant, number);
+        let put = PutRequest { key: key.clone(), value: pods::next_version(number).into(), ..PutRequest::default() };
+
+        let mut txn = if_unchanged(key, 0, request_op::Request::RequestPut(put));
+        txn.compare[0].result = guard.into();
+        Request::Txn(txn)
     }
 
     fn get(&mut self, tenant: usize, serializable: bool) -> Request {
@@ -266,6 +291,7 @@ impl Client {
                 };
                 self.space.learn(*tenant, *key, known.cast_signed());
             }
+            Current::Pod { succeeded } => *succeeded = integer(message, 2) == 1,
             Current::Keys { tenant, .. } => {
                 let tenant = *tenant;
                 self.on_keys(tenant, message);
@@ -313,7 +339,7 @@ impl Client {
             }
             Current::Get => Done { units: 1, wrong: self.keys != 1 },
             Current::Other if self.workload == Workload::Fill => Done { units: self.keys, wrong: false },
-            Current::Txn { succeeded, .. } => Done { units: 1, wrong: !succeeded },
+            Current::Txn { succeeded, .. } | Current::Pod { succeeded } => Done { units: 1, wrong: !succeeded },
             Current::Other | Current::Revisions { .. } | Current::Grant => Done { units: 1, wrong: false },
         }
     }

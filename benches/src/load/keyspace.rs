@@ -25,7 +25,7 @@ pub struct Keyspace {
     values: Option<Values>,
     /// Values of no kind are slices of this pool: they cost no copy, and no store can compress one.
     pool: Bytes,
-    /// Keys handed to [`Keyspace::next_unfilled`]'s callers, of all tenants together.
+    /// Keys handed out to be created, of all tenants together.
     filled: Cell<u64>,
     /// Tenants whose keys' revisions were requested.
     learnt: Cell<usize>,
@@ -40,6 +40,9 @@ const FILL_BATCH: u64 = 64;
 
 /// Most bytes of values in such a txn, unless it has only one; etcd allows requests of 1.5 MiB.
 const FILL_BATCH_BYTES: u64 = 1 << 20;
+
+/// A prime above any number of keys, so that steps of this length reach each key once.
+const SCATTERING_STEP: u128 = 2_654_435_761;
 
 /// Length of the time stamp, in nanoseconds, that begins a watched value.
 pub const STAMP_BYTES: usize = 8;
@@ -106,6 +109,17 @@ impl Keyspace {
         let to = (number + fitting.clamp(1, FILL_BATCH)).min(self.keys);
         self.filled.set(from + to - number);
         Some((tenant, number..to))
+    }
+
+    /// The tenant and the number of the next key to create, which is far from the one before.
+    /// `None`: all were created.
+    pub(super) fn next_scattered(&self) -> Option<(usize, u64)> {
+        let created = self.filled.get();
+        let tenant = usize::try_from(created.checked_div(self.keys)?).ok().filter(|tenant| *tenant < self.tenants)?;
+        self.filled.set(created + 1);
+
+        let number = u128::from(created) * SCATTERING_STEP % u128::from(self.keys);
+        Some((tenant, u64::try_from(number).ok()?))
     }
 
     /// A random tenant; the first ones have the greatest weights.

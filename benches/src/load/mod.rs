@@ -20,6 +20,7 @@ mod calls;
 pub mod client;
 pub(crate) mod connection;
 pub mod keyspace;
+mod pods;
 mod recorder;
 mod run;
 mod session;

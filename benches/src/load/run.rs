@@ -45,6 +45,8 @@ pub(super) struct Run {
     free: RefCell<Vec<u32>>,
     /// Number of clients that have nothing left to do.
     pub(super) finished: Cell<u64>,
+    /// Requests of the workload that were sent.
+    sent: Cell<u64>,
     /// True while clients request revisions and not what the workload says.
     learning: Cell<bool>,
     pub(super) stopping: Cell<bool>,
@@ -90,6 +92,7 @@ impl Run {
             overdue: RefCell::default(),
             free: RefCell::new(free),
             finished: Cell::new(0),
+            sent: Cell::new(0),
             learning: Cell::new(false),
             stopping: Cell::new(false),
             failed: RefCell::new(None),
@@ -213,7 +216,7 @@ impl Run {
 
     /// Sends the next request of a client, which was due at `due`.
     fn start(&self, tag: u32, due: Instant) {
-        if self.stopping.get() {
+        if self.stopping.get() || self.has_sent_all() {
             return;
         }
         let mut slots = self.slots.borrow_mut();
@@ -224,6 +227,7 @@ impl Run {
             return;
         };
         slot.due = Some(due);
+        self.sent.set(self.sent.get() + u64::from(!self.learning.get()));
         let number = tenant * self.load.connections + tag as usize % self.load.connections;
         let connection = &self.connections[number];
         let mut http2 = connection.http2.borrow_mut();
@@ -252,7 +256,7 @@ impl Run {
     pub(super) async fn pace(&self, rate: f64) {
         let timer = Timer::new();
         let from = Instant::now();
-        for number in 0u64.. {
+        for number in 0..self.load.requests.unwrap_or(u64::MAX) {
             let due = from + Duration::from_secs_f64(number as f64 / rate);
             if due > Instant::now() {
                 timer.wait_until(due).await;
@@ -263,6 +267,15 @@ impl Run {
                 None => self.overdue.borrow_mut().push_back(due),
             }
         }
+    }
+
+    fn has_sent_all(&self) -> bool {
+        self.load.requests == Some(self.sent.get())
+    }
+
+    /// Returns whether the load has a number of requests, and all of them are answered.
+    pub(super) fn is_complete(&self) -> bool {
+        self.has_sent_all() && self.open_since().is_empty()
     }
 
     /// When the requests were due that are still open.

@@ -183,7 +183,7 @@ impl Session {
     async fn wait(&self, stage: Stage, duration: Duration, progress: Progress<'_>) -> anyhow::Result<()> {
         let from = Instant::now();
         let is_cut = || self.run.load.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed));
-        while from.elapsed() < duration && !is_cut() {
+        while from.elapsed() < duration && !is_cut() && !self.run.is_complete() {
             self.check()?;
             progress(stage, from.elapsed().as_secs_f64() / duration.as_secs_f64());
             let left = duration.saturating_sub(from.elapsed());
@@ -217,7 +217,10 @@ impl Session {
     /// Opens the watches and waits until the server has confirmed each.
     async fn watch(&self) -> anyhow::Result<()> {
         let run = &self.run;
-        if !matches!(run.load.workload, Workload::Watch | Workload::KubeWatched | Workload::Mixed) {
+        if !matches!(
+            run.load.workload,
+            Workload::Watch | Workload::KubeWatched | Workload::Mixed | Workload::UpdatePods
+        ) {
             return Ok(());
         }
         run.open_watches();

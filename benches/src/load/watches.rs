@@ -46,6 +46,7 @@ impl Watches {
                 request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
                     key: range.key,
                     range_end: range.range_end,
+                    prev_kv: load.workload == Workload::UpdatePods,
                     ..WatchCreateRequest::default()
                 })),
             };

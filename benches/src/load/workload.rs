@@ -37,6 +37,10 @@ pub enum Workload {
     Mixed,
     /// Creates keys, up to 64 or 1 MiB in a txn.
     Fill,
+    /// Creates each key once, in a scattered order, as a pod of 10 to 20 KB.
+    CreatePods,
+    /// Updates one of those pods with a guard, while each watcher also gets the previous value.
+    UpdatePods,
 }
 
 impl Workload {
@@ -57,7 +61,9 @@ impl Workload {
             | Workload::GetSerializable
             | Workload::LeaseGrant
             | Workload::LeaseKeepAlive
-            | Workload::Mixed => "op",
+            | Workload::Mixed
+            | Workload::CreatePods
+            | Workload::UpdatePods => "op",
         }
     }
 
@@ -72,7 +78,13 @@ impl Workload {
             | Workload::KubeTxn
             | Workload::KubeWatched
             | Workload::Mixed => true,
-            Workload::Put | Workload::Watch | Workload::LeaseGrant | Workload::LeaseKeepAlive | Workload::Fill => false,
+            Workload::Put
+            | Workload::Watch
+            | Workload::LeaseGrant
+            | Workload::LeaseKeepAlive
+            | Workload::Fill
+            | Workload::CreatePods
+            | Workload::UpdatePods => false,
         }
     }
 
@@ -105,6 +117,8 @@ pub struct Load {
     pub watchers: u64,
     pub warm_up: Duration,
     pub duration: Duration,
+    /// Ends the run early, once so many requests are answered.
+    pub requests: Option<u64>,
     /// Prefix of all keys.
     pub prefix: String,
     /// Ends the measurement early once it is set.

@@ -31,6 +31,7 @@ fn light_puts() -> Load {
         warm_up: Duration::from_secs(1),
         duration: Duration::from_secs(60 * 60),
         prefix: "/bench/".to_string(),
+        requests: None,
         cut: None,
     }
 }

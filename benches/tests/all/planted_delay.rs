@@ -79,6 +79,7 @@ fn puts(rate: Option<f64>) -> Load {
         warm_up: Duration::from_millis(small_or_full(50, 200)),
         duration: Duration::from_millis(small_or_full(200, 800)),
         prefix: "/bench/".to_string(),
+        requests: None,
         cut: None,
     }
 }
