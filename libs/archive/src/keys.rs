@@ -55,13 +55,19 @@ impl Key {
 
     /// Seals `plain` for the object at this place.
     pub(crate) fn seal(&self, place: &str, plain: &[u8]) -> Vec<u8> {
+        self.seal_after(&[], place, plain)
+    }
+
+    /// Returns `head`, and after it what [`Key::seal`] returns.
+    pub(crate) fn seal_after(&self, head: &[u8], place: &str, plain: &[u8]) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = random();
-        let mut sealed = Vec::with_capacity(NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
+        let mut sealed = Vec::with_capacity(head.len() + NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
+        sealed.extend_from_slice(head);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
 
         let nonce = Nonce::assume_unique_for_key(nonce);
-        let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(place), &mut sealed[NONCE_LEN..]);
+        let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(place), &mut sealed[head.len() + NONCE_LEN..]);
         sealed.extend_from_slice(tag.expect("shorter than AES-GCM's limit of 64 GiB").as_ref());
         sealed
     }
@@ -79,7 +85,7 @@ impl Key {
 
 /// Packs a message before it is sealed.
 pub(crate) fn pack(message: &impl Message) -> Vec<u8> {
-    zstd::bulk::compress(&message.encode_to_vec(), zstd::DEFAULT_COMPRESSION_LEVEL).expect("memory is there")
+    zstd::bulk::compress(&message.encode_to_vec(), 1).expect("memory is there")
 }
 
 /// Reads what [`pack`] wrote. `None`: the bytes are nothing of that kind.

@@ -415,9 +415,12 @@ pub(crate) fn open<M: Message + Default>(key: &Key, label: &str, sealed: &[u8]) 
 
 /// Returns a tenant's section in the object with this number.
 pub(crate) fn frame(key: &Key, tenant: u32, number: u64, segment: &Segment) -> Bytes {
-    let sealed = seal(key, &section_label(tenant, number), segment);
-    let length = u32::try_from(sealed.len()).expect("a section is far shorter than 4 GiB");
-    [&number.to_le_bytes()[..], &length.to_le_bytes(), &sealed].concat().into()
+    let mut framed = key.seal_after(&[0; FRAME_BYTES], &section_label(tenant, number), &pack(segment));
+
+    let (mut head, sealed) = framed.split_at_mut(FRAME_BYTES);
+    head.put_u64_le(number);
+    head.put_u32_le(u32::try_from(sealed.len()).expect("a section is far shorter than 4 GiB"));
+    framed.into()
 }
 
 /// Splits the bytes of a row into its sections, each with its object's number.
