@@ -14,7 +14,7 @@
 //! frame ends the connection, and raft repeats what was in it. Both ends name the version of the
 //! layout, and a member with another version is refused.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use protobuf::{CodedInputStream, Message as _};
 
 use super::interface::{Message, PeerMessage};
@@ -29,6 +29,12 @@ const FORWARDED: u8 = 3;
 
 const CHECK_BYTES: usize = 4;
 
+/// Upper limit on the bytes of a message's length, kind and fixed fields.
+const HEAD_BYTES_MAX: usize = 80;
+
+/// Bytes of a forwarded command's number, lane and length.
+const COMMAND_HEAD_BYTES: usize = 16;
+
 /// Error for bytes that are no frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame from a peer is damaged: {0}")]
@@ -36,7 +42,8 @@ pub(crate) struct DamagedFrame(&'static str);
 
 /// Encodes messages as one frame.
 pub(crate) fn encode(messages: &[PeerMessage]) -> Bytes {
-    let mut frame = BytesMut::new();
+    // A buffer that grows would copy the values again.
+    let mut frame = Vec::with_capacity(CHECK_BYTES + messages.iter().map(bytes_max).sum::<usize>());
     frame.put_u32_le(0);
     for message in messages {
         let start = frame.len();
@@ -44,8 +51,7 @@ pub(crate) fn encode(messages: &[PeerMessage]) -> Bytes {
         match message {
             PeerMessage::Raft(message) => {
                 frame.put_u8(RAFT);
-                frame.reserve(message.compute_size() as usize);
-                message.write_to_writer(&mut (&mut frame).writer()).expect("a message has no required fields");
+                message.write_to_vec(&mut frame).expect("a message has no required fields");
             }
             PeerMessage::Forward(message) => {
                 frame.put_u8(FORWARD);
@@ -61,10 +67,22 @@ pub(crate) fn encode(messages: &[PeerMessage]) -> Bytes {
     }
     let check = crc32fast::hash(&frame[CHECK_BYTES..]);
     frame[..CHECK_BYTES].copy_from_slice(&check.to_le_bytes());
-    frame.freeze()
+    frame.into()
 }
 
-fn put_forward(frame: &mut BytesMut, message: &Forward) {
+/// Returns an upper limit on the bytes that a message takes in a frame.
+fn bytes_max(message: &PeerMessage) -> usize {
+    let content_bytes = match message {
+        PeerMessage::Raft(message) => message.compute_size() as usize,
+        PeerMessage::Forward(message) => {
+            message.commands.iter().map(|(_, _, command)| COMMAND_HEAD_BYTES + command.len()).sum()
+        }
+        PeerMessage::Forwarded(message) => size_of_val(&message.refused[..]),
+    };
+    HEAD_BYTES_MAX + content_bytes
+}
+
+fn put_forward(frame: &mut Vec<u8>, message: &Forward) {
     let Forward { from, to, term, life, heard, start, end, commands } = message;
     for number in [from, to, term, life, heard, start, end] {
         frame.put_u64_le(*number);
@@ -78,7 +96,7 @@ fn put_forward(frame: &mut BytesMut, message: &Forward) {
     }
 }
 
-fn put_forwarded(frame: &mut BytesMut, message: &Forwarded) {
+fn put_forwarded(frame: &mut Vec<u8>, message: &Forwarded) {
     let Forwarded { from, to, term, life, next, refused } = message;
     for number in [from, to, term, life, next] {
         frame.put_u64_le(*number);
@@ -180,6 +198,15 @@ mod tests {
     fn what_is_sent_arrives() {
         assert_eq!(decode(encode(&examples())), Ok(examples()));
         assert_eq!(decode(encode(&[])), Ok(vec![]));
+    }
+
+    #[test]
+    fn a_frame_fits_into_its_first_buffer() {
+        for message in examples() {
+            let capacity = CHECK_BYTES + bytes_max(&message);
+            // The encoder of protobuf enlarges a buffer that is just full.
+            assert!(encode(&[message]).len() < capacity);
+        }
     }
 
     proptest! {
