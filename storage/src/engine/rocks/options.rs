@@ -152,8 +152,12 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
 
     // Otherwise the blocks of a file stay in the cache after an engine compaction has removed it.
     // RocksDB stops looking for them when next to none of those that it tried were there.
-    let uncaching = Options::default().get_options_from_string("uncache_aggressiveness=1000");
-    let mut cf = uncaching.expect("RocksDB has such an option");
+    let uncaching = "uncache_aggressiveness=1000";
+    // Each key begins with its tenant's four bytes. The search for a new row's place in memory then
+    // begins at that tenant's last row, and reads fewer rows that the processor has not cached.
+    let near_last_row = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.4";
+    let cf = Options::default().get_options_from_string([uncaching, near_last_row].join(";"));
+    let mut cf = cf.expect("RocksDB has such options");
     cf.set_block_based_table_factory(&table);
     cf.set_compression_type(DBCompressionType::Lz4);
     cf.set_bottommost_compression_type(DBCompressionType::Zstd);
