@@ -49,7 +49,7 @@ func (s *store) startBalancer(probed []string) {
 	for range sized(1, 5) {
 		harness.Prepare(s.t, path, "-db", "-f", harness.File(s.t, settings)).Launch()
 	}
-	s.endpoints = []string{"https://" + address}
+	s.direct, s.endpoints = s.endpoints, []string{"https://" + address}
 	if s.hosting == tenants {
 		s.ctl("cell", "access", "--address", address, "--allow-lockout")
 	}

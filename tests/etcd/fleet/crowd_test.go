@@ -67,10 +67,7 @@ func TestCrowdInARoll(t *testing.T) {
 	table := "| store | control planes | restarted member | stop, s | writes | failed requests | rebuilt caches | p99 ms: during the stop | afterwards |\n" +
 		"|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
 	planes := harness.Number(t, "TENURE_FLEET_PLANES", rolledPlanes)
-	// Twenty control planes share a heap here, which real ones do not. A collection of that heap
-	// would hold up all of them at once.
-	t.Setenv("GOGC", sized("100", "off"))
-	t.Setenv("GOMEMLIMIT", "8GiB")
+	stopCollectingGarbage(t)
 	stores, rolled := sized([]hosting{tenants}, []hosting{tenants, sharedEtcd}), 0
 	for _, store := range stores {
 		t.Run(string(store), func(t *testing.T) {
@@ -79,6 +76,13 @@ func TestCrowdInARoll(t *testing.T) {
 		})
 	}
 	publish(t, rolled == len(stores) && planes == rolledPlanes, "docs/benchmarks.md", "roll", table+origin())
+}
+
+// stopCollectingGarbage applies to the loads that start from now on. Their control planes share a
+// heap, which real ones do not. A collection of that heap would hold up all of them at once.
+func stopCollectingGarbage(t *testing.T) {
+	t.Setenv("GOGC", sized("100", "off"))
+	t.Setenv("GOMEMLIMIT", "8GiB")
 }
 
 // awaitClients waits until the members have about as many connections as before a restart.

@@ -62,6 +62,9 @@ func (w window) mustHaveNoFailure(t *testing.T) {
 	}
 }
 
+// slowerP99 returns the p99 of the writes or that of the reads, whichever is longer.
+func (w window) slowerP99() float64 { return max(quantile(w.Writes, 0.99), quantile(w.Reads, 0.99)) }
+
 // quantile returns milliseconds.
 func quantile(all []time.Duration, part float64) float64 {
 	if len(all) == 0 {

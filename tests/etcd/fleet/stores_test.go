@@ -35,6 +35,10 @@ type store struct {
 	members     []*harness.Server
 	endpoints   []string
 	postgres    *postgres
+	// direct has the members' own endpoints, if a balancer stands before them.
+	direct []string
+	// A quota limits each member. It is optional.
+	quota *quota
 	// flags are further ones for each member.
 	flags []string
 	// backup has the variables that lead to the S3 server, which outlives the members.
@@ -103,12 +107,18 @@ func (s *store) startCluster() {
 	s.endpoints, s.admins = nil, nil
 	for i, peer := range peers {
 		url := "https://" + harness.FreeAddress(s.t)
+		// The member must end before its control group is removed.
+		var launcher []string
+		if s.quota != nil {
+			launcher = s.quota.launcher(s.t)
+		}
 		member := harness.Prepare(s.t, program.Path(s.t), "--name", fmt.Sprint("m", i),
 			"--listen-client-urls", url, "--advertise-client-urls", url, "--client-cert-auth", "--trusted-ca-file", ca,
 			"--cert-file", s.file("cell/m/server.crt"), "--key-file", s.file("cell/m/server.key"),
 			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised[i], "--initial-cluster", strings.Join(cluster, ","),
 			"--peer-client-cert-auth", "--peer-trusted-ca-file", ca,
 			"--peer-cert-file", s.file("cell/m/peer.crt"), "--peer-key-file", s.file("cell/m/peer.key"))
+		member.Launcher = launcher
 		member.Flags = append([]string{"--data-dir", member.DataDir}, s.flags...)
 		if !measures || s.distance != nil {
 			// A busy machine holds members up for seconds. That must cost no leader and no request.

@@ -81,6 +81,11 @@ func (s *store) usage() usage {
 	return u
 }
 
+// openFiles counts those of a member. All but a few dozen are connections.
+func openFiles(member *harness.Server) int {
+	return len(must(os.ReadDir(fmt.Sprintf("/proc/%d/fd", member.Pid()))))
+}
+
 // processTime returns the CPU time of a member, more exactly than usage does.
 func processTime(member *harness.Server) time.Duration {
 	// This is the id that clock_getcpuclockid(3) makes.
