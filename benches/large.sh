@@ -89,7 +89,7 @@ drop_cache() {
   done < <(find work -type f ! -path '*/removed/*')
 }
 
-# Starts the server. Tenure keeps a backup once that has a key, unless the member is the restored one.
+# Starts the server. Tenure keeps a backup once that has a key, except on the restored member.
 start() {
   local flags=(--data-dir "$data" --quota-backend-bytes $((64 << 30)) "--"{listen,advertise}"-client-urls=http://$URL")
   if [ "$store" = etcd ]; then

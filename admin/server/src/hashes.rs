@@ -1,7 +1,4 @@
 //! The calls that read all keys of a tenant, or of a history that arrives, to compare them.
-//!
-//! Gigabytes take longer than a client waits for one call. So each reading is a job, which the
-//! repeated call finds. A job is known by the state that it reads, so no call gets a stale result.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -13,23 +10,8 @@ use tenure_cell::error::CellError;
 use tenure_storage::{ArrivalRefusal, KeyRange, RangeRequest, Refusal, Revision, TenantId};
 use tonic::Status;
 
-use crate::jobs::Jobs;
+use crate::hash_jobs::HashedAt;
 use crate::service::AdminCalls;
-
-#[derive(Default)]
-pub(crate) struct HashJobs {
-    tenants: Jobs<(TenantId, HashedAt), api::HashTenantResponse>,
-    /// A history is known by its last change.
-    restores: Jobs<(api::HashRestoreRequest, Revision), api::HashTenantResponse>,
-    matches: Jobs<(api::MatchRestoreRequest, Revision), api::MatchRestoreResponse>,
-}
-
-#[derive(PartialEq)]
-enum HashedAt {
-    Revision(i64),
-    /// The present, which was this revision when the job began.
-    Present(i64),
-}
 
 impl AdminCalls {
     pub(super) async fn hash_restore(

@@ -42,6 +42,7 @@ mod cluster_version;
 mod convert;
 mod credentials;
 mod evidence;
+mod hash_jobs;
 mod hashes;
 pub mod issuer;
 mod jobs;

@@ -127,7 +127,7 @@ pub(super) struct AdminCalls {
     pub(super) started_at_ms: i64,
     pub(super) clones: Jobs<api::CloneTenantRequest, Tenant>,
     pub(super) restores: crate::backup_jobs::BackupRestores,
-    pub(super) hashes: crate::hashes::HashJobs,
+    pub(super) hashes: crate::hash_jobs::HashJobs,
     pub(super) scans: Arc<Semaphore>,
     pub(super) labels: parking_lot::Mutex<crate::label_index::LabelIndex>,
 }

@@ -237,7 +237,7 @@ async fn a_verification_succeeds_beside_the_copies_of_stopped_ones() {
     }
 }
 
-/// The hash of a large tenant takes longer than a call, so it would never end if each call began anew.
+/// The hash of a large tenant takes longer than a call, so no call may begin it anew.
 #[tokio::test]
 async fn a_repeated_hash_reads_the_tenant_again_only_after_a_write() {
     let cell = TestCell::start("").await;
