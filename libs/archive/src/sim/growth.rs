@@ -344,8 +344,8 @@ async fn a_damaged_amendment_counts_as_missing_settings() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_compresses_is_copied_again_only_when_its_changes_outgrow_it() {
-    const KEYS: usize = 100;
-    let mut rig = Rig::with_tenants(1, Sizes { section_bytes: 10_000, changes_bytes: 0, ..Sizes::default() }).await;
+    const KEYS: usize = 400;
+    let mut rig = Rig::with_tenants(1, Sizes { section_bytes: 200_000, changes_bytes: 0, ..Sizes::default() }).await;
     let tenant = rig.id("t0");
 
     // Returns the newest copy after so many puts.
