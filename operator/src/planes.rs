@@ -106,6 +106,12 @@ fn setup_in(plane: &DynamicObject, title: &str) -> PlaneSetup {
     }
 }
 
+/// Returns the DataStore of a plane that is scaled to zero.
+pub(crate) async fn store_if_asleep(stores: Api<DynamicObject>, plane: DynamicObject) -> Option<DynamicObject> {
+    let setup = Some(setup_in(&plane, "")).filter(|setup| setup.is_asleep && !setup.store.is_empty())?;
+    stores.get(&setup.store).await.ok()
+}
+
 /// Kamaji takes the status first, then the spec, and then the UID.
 fn chosen_name(plane: &DynamicObject, in_status: &str, in_spec: &str) -> String {
     let given = [&plane.data["status"]["storage"]["setup"][in_status], &plane.data["spec"][in_spec]];

@@ -57,7 +57,7 @@ rules:
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
   - {apiGroups: [kamaji.clastix.io], resources: [datastores], verbs: [get, list, watch, create, patch, delete]}
-  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [list]}
+  - {apiGroups: [kamaji.clastix.io], resources: [tenantcontrolplanes], verbs: [list, watch]}
   # For a Cell's namespaceSelector, and for the label that suspends a namespace.
   - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
   # No volume is given up unless its class, or a free volume on a fit node, gives it a successor.

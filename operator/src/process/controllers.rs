@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::stream::unfold;
+use futures::stream::{select, unfold};
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
 use kube::api::DynamicObject;
@@ -57,11 +57,19 @@ pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) 
         Some((ObjectRef::new(&name).within(&namespace), operator))
     });
     let tenants = of_kind::<TenantObject>(&operator).owns(secrets, labelled(OWNER_LABEL));
+    let stores = planes::of_kind(&operator, "DataStore");
     let tenant_of = async |store: DynamicObject| {
         let (namespace, name) = store.annotations().get(TENANT_ANNOTATION)?.split_once('/')?;
         Some(ObjectRef::new(name).within(namespace))
     };
-    let store_changes = changes_of(planes::of_kind(&operator, "DataStore"), OWNER_LABEL).filter_map(tenant_of);
+
+    // Waking is left to the resync, because the plane's pods need that time to connect.
+    let all_planes = changes_of(planes::of_kind(&operator, planes::PLANE_KIND), "");
+    let sleepers = all_planes.filter_map({
+        let stores = stores.clone();
+        move |plane| planes::store_if_asleep(stores.clone(), plane)
+    });
+    let store_changes = select(changes_of(stores, OWNER_LABEL), sleepers).filter_map(tenant_of);
     let tenants = tenants.reconcile_all_on(cell_changes).reconcile_on(job_changes).reconcile_on(store_changes);
 
     let namespaces = changes_of(operator.cluster_api::<PartialObjectMeta<Namespace>>(), SUSPENDED_LABEL);
@@ -72,8 +80,9 @@ pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) 
     );
 }
 
-/// Returns the objects with a label as they change. Their kind may be missing, or the role to watch
-/// them. The resync then finds the changes, and no other watch is held up.
+/// Returns the objects with a label as they change, or all if it is empty. Their kind may be
+/// missing, or the role to watch them. The resync then finds the changes, and no other watch is
+/// held up.
 fn changes_of<K: ApiObject + Send + 'static>(objects: Api<K>, label: &str) -> impl Stream<Item = K> + Send + use<K> {
     let changes = watcher(objects, watcher::Config::default().labels(label)).default_backoff().touched_objects();
     changes.filter_map(|change| ready(change.inspect_err(|error| tracing::debug!(%error, "watch objects")).ok()))

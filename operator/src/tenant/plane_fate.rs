@@ -52,11 +52,12 @@ pub(super) async fn follow(
     store: &str,
 ) -> Result<PlaneFate, Problem> {
     scope.status.conditions.retain(|condition| condition.type_ != PLANE_LEFT || tenant.labels.contains_key(LEFT_LABEL));
-    let (fate, is_asleep) = match PlaneRecord::of(&tenant.labels) {
+    let (fate, is_resting) = match PlaneRecord::of(&tenant.labels) {
         Some(record) => {
             let namesake = setup_of(scope.operator, &record.title).await?;
-            let is_asleep = namesake.as_ref().is_some_and(|plane| plane.is_asleep);
-            (follow_recorded(scope, link, tenant, store, record, namesake).await?, is_asleep)
+            // Restored keys wait for their plane, which Git may bring much later.
+            let is_resting = namesake.as_ref().map_or(users(scope).is_empty(), |plane| plane.is_asleep);
+            (follow_recorded(scope, link, tenant, store, record, namesake).await?, is_resting)
         }
         None => {
             record_user(scope, link, tenant, store, None).await?;
@@ -66,7 +67,7 @@ pub(super) async fn follow(
 
     // Nobody is meant to connect then. The label outlives the Tenant of a customer who has left.
     if !scope.object.spec.labels.contains_key(IDLE_LABEL) {
-        let is_idle = is_asleep || !matches!(fate, PlaneFate::Usual);
+        let is_idle = is_resting || !matches!(fate, PlaneFate::Usual);
         mark(link, tenant, IDLE_LABEL, is_idle.then_some("true")).await;
     }
     Ok(fate)

@@ -180,18 +180,22 @@ pub(super) async fn save(scope: &mut TenantScope<'_>, link: &mut CellLink, tenan
         }
     };
 
-    let nothing = "there is nothing to save before a control plane of Kamaji or a name in the spec";
-    let nothing = Problem::new(Reason::SecretsUnsaved, nothing);
-    let outcome = match &saving {
-        Ok(Saving::Done(message)) => Ok(("Sealed", message.as_str())),
-        Ok(Saving::NothingYet) => Err(&nothing),
+    let conditions = &mut scope.status.conditions;
+    match &saving {
+        Ok(Saving::Done(message)) => {
+            scope.operator.announce(&scope.object, conditions, SECRETS_SAVED, Ok(("Sealed", message))).await;
+        }
+        // Every new customer passes through this, so it is worth no warning.
+        Ok(Saving::NothingYet) => {
+            let message = "there is nothing to save before a control plane of Kamaji or a name in the spec";
+            set_condition(&scope.object, conditions, (SECRETS_SAVED, false), Reason::SecretsUnsaved.as_str(), message);
+        }
         Err(problem) if problem.reason == Reason::Outdated => return None,
         Err(problem) => {
             report_unsaved(scope, link, tenant, problem).await;
             return Some(problem.clone());
         }
-    };
-    scope.operator.announce(&scope.object, &mut scope.status.conditions, SECRETS_SAVED, outcome).await;
+    }
     unmark(link, tenant).await;
     None
 }

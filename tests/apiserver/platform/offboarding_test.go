@@ -26,6 +26,10 @@ func backupFlags(t *testing.T) string {
 
 func (c customer) nameInCell() string { return c.field("tenant/shop", ".status.nameInCell") }
 
+func (c customer) scale(replicas int) {
+	c.sh(`kubectl patch tenantcontrolplane shop --type=merge -p '{"spec": {"controlPlane": {"deployment": {"replicas": %d}}}}'`, replicas)
+}
+
 // awaitIdle waits for the label with which neither `check` nor an alert expects clients.
 func (c customer) awaitIdle(isIdle bool) {
 	c.t.Helper()
@@ -67,7 +71,7 @@ func TestCustomerSleepsLeavesAndIsFollowed(t *testing.T) {
 	second := c.awaitBackedUp(former)
 
 	for _, replicas := range []int{0, 2} {
-		c.sh(`kubectl patch tenantcontrolplane shop --type=merge -p '{"spec": {"controlPlane": {"deployment": {"replicas": %d}}}}'`, replicas)
+		c.scale(replicas)
 		c.awaitIdle(replicas == 0)
 	}
 	harness.Equal(t, "warnings", c.field("events --field-selector reason=Reverted", ".items[*].message"), "")
@@ -132,6 +136,24 @@ func TestKeptCustomerReturns(t *testing.T) {
 	c.tenant("shop", fmt.Sprintf(shopSpec, ""), "Active")
 	harness.Equal(t, "keys", c.keys(c.dataStore("shop").root, "/shop/"), shopSystem)
 	harness.Equal(t, "the CA", must(c.secret("default", "shop-ca"))["ca.crt"], "first-ca")
+	// The control plane has not come yet.
+	c.awaitIdle(true)
+}
+
+func TestSleepIsSeenWithoutAResync(t *testing.T) {
+	c, _ := startBackedUp(t)
+	c.stopOperator()
+	c.sh("kubectl -n platform delete leases --all")
+	c.start(harness.Built(t, "tenure-operator"), "--namespace=platform", "--resync-seconds=3600")
+
+	// The operator's start is a look too, so only the second round tells.
+	for round := range 2 {
+		c.scale(0)
+		c.awaitIdle(true)
+		c.scale(2)
+		c.sh("kubectl annotate --overwrite tenant shop round=%d", round)
+		c.awaitIdle(false)
+	}
 }
 
 // TestOffboarding gives the commands of docs/operations/offboarding.md. The tenant has moved, so a
