@@ -108,8 +108,8 @@ fn setup_in(plane: &DynamicObject, title: &str) -> PlaneSetup {
 
 /// Returns the DataStore of a plane that is scaled to zero.
 pub(crate) async fn store_if_asleep(stores: Api<DynamicObject>, plane: DynamicObject) -> Option<DynamicObject> {
-    let setup = Some(setup_in(&plane, "")).filter(|setup| setup.is_asleep && !setup.store.is_empty())?;
-    stores.get(&setup.store).await.ok()
+    let setup = Some(setup_in(&plane, "")).filter(|setup| setup.is_asleep && !setup.wanted_store.is_empty())?;
+    stores.get(&setup.wanted_store).await.ok()
 }
 
 /// Kamaji takes the status first, then the spec, and then the UID.

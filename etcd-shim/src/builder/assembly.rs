@@ -228,9 +228,10 @@ impl Builder {
         let mut observed = LastListeners::new();
         // Operators see this member while it waits for the others. Clients wait until it serves.
         for listener in for_operators {
-            let (tasks, stopping) = match listener.serves() {
-                Serves::Metrics => (&mut observed.serving, observed.stop.subscribe()),
-                _ => (&mut serving, stopping.clone()),
+            let (tasks, stopping) = if listener.serves() == Serves::Metrics {
+                (&mut observed.serving, observed.stop.subscribe())
+            } else {
+                (&mut serving, stopping.clone())
             };
             cell.supervisor().needed(tasks, "listener", serve(listener, services.clone(), stopping));
         }
