@@ -22,7 +22,6 @@ use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo, X509Name, X50
 use crate::der::{self, INTEGER};
 use crate::extensions::Extensions;
 use crate::names::AltName;
-use crate::recent::recent;
 use crate::signature::Scheme;
 
 /// Most bits of the public exponent of RSA, as in Go. A larger one makes each check slow.
@@ -122,16 +121,6 @@ impl Certificate {
             return Err(CertificateError::BadEncoding);
         };
         Certificate::of(der, &parsed).map_err(|wrong| refused(&parsed.subject().to_string(), wrong))
-    }
-
-    /// Internal. Reads as [`Certificate::read`] does, unless a recent valid chain had these bytes.
-    ///
-    /// # Errors
-    /// As [`Certificate::read`].
-    #[doc(hidden)]
-    pub fn read_once(der: &[u8]) -> Result<Arc<Self>, CertificateError> {
-        let known = recent().get(der);
-        known.map_or_else(|| Certificate::read(der).map(Arc::new), Ok)
     }
 
     fn of(der: &[u8], parsed: &X509Certificate<'_>) -> Result<Self, String> {

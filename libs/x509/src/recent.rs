@@ -10,6 +10,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rustls::CertificateError;
+
 use crate::certificate::Certificate;
 
 /// Certificates of one generation. The older of the two is dropped when the newer one is full.
@@ -24,6 +26,18 @@ type Generation = BTreeMap<Box<[u8]>, Arc<Certificate>>;
 pub(crate) struct Recent {
     newer: Generation,
     older: Generation,
+}
+
+impl Certificate {
+    /// Internal. Reads as [`Certificate::read`] does, unless a recent valid chain had these bytes.
+    ///
+    /// # Errors
+    /// As [`Certificate::read`].
+    #[doc(hidden)]
+    pub fn read_once(der: &[u8]) -> Result<Arc<Self>, CertificateError> {
+        let known = recent().get(der);
+        known.map_or_else(|| Certificate::read(der).map(Arc::new), Ok)
+    }
 }
 
 /// Locks the recent certificates of this process.
