@@ -361,9 +361,10 @@ async fn a_tenant_that_compresses_is_copied_again_only_when_its_changes_outgrow_
     let copy = write(&mut rig, KEYS).await;
     assert_eq!(write(&mut rig, KEYS / 2).await, copy);
 
-    // A new leader knows the copy only from a listing.
+    // A new leader knows the copy only from a listing. It also counts the changes before the copy,
+    // because no catalog was written since.
     rig.cell.elect(1);
-    assert_eq!(write(&mut rig, KEYS / 2).await, copy);
+    assert_eq!(write(&mut rig, KEYS / 20).await, copy);
     assert_ne!(write(&mut rig, 2 * KEYS).await, copy);
 }
 
