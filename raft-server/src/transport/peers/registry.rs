@@ -32,7 +32,7 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// Upper limit on the bytes that a sender writes to the socket itself. More would keep raft's
 /// thread from its own work for longer than waking the runtime does.
-const SENT_HERE_BYTES_MAX: usize = 32 << 10;
+const SENT_HERE_BYTES_MAX: usize = 8 << 10;
 
 /// The other members, with everything that the tasks for them share.
 pub(super) struct PeerRegistry {

@@ -42,10 +42,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// a few connections each.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Largest frame of HTTP/2 that another member may send. Each frame takes a write and wakes this
-/// member, and the default has less than a large object. A ping waits behind a whole frame.
-const HTTP2_FRAME_BYTES_MAX: u32 = 64 << 10;
-
 /// A socket on which other members connect.
 #[derive(Debug)]
 pub enum PeerListener {
@@ -182,7 +178,6 @@ where
     let service = hyper::service::service_fn(move |request: HttpRequest<hyper::body::Incoming>| service.call(request));
     hyper::server::conn::http2::Builder::new(PeerExecutor::Runtime)
         .timer(TokioTimer::new())
-        .max_frame_size(HTTP2_FRAME_BYTES_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES)
         .keep_alive_interval(Duration::from_secs(5))
