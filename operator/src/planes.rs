@@ -151,8 +151,20 @@ pub(crate) async fn pods_of(operator: &Operator, title: &str) -> Result<Vec<Pod>
 
 /// Returns whether a pod of the plane still runs on this DataStore.
 pub(crate) async fn has_pods_on(operator: &Operator, title: &str, store: &str) -> Result<bool, Problem> {
-    let is_on_store = |pod: &Pod| pod.labels().get(STORE_LABEL).is_some_and(|name| name == store);
-    Ok(pods_of(operator, title).await?.iter().any(|pod| is_on_store(pod) && !has_ended(pod)))
+    Ok(pods_of(operator, title).await?.iter().any(|pod| is_on(pod, store) && !has_ended(pod)))
+}
+
+/// Returns whether a pod of the plane serves from this DataStore, and is not about to end.
+pub(crate) async fn has_ready_pod_on(operator: &Operator, title: &str, store: &str) -> Result<bool, Problem> {
+    let is_ready = |pod: &Pod| {
+        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        pod.metadata.deletion_timestamp.is_none() && conditions.any(|of| of.type_ == "Ready" && of.status == "True")
+    };
+    Ok(pods_of(operator, title).await?.iter().any(|pod| is_on(pod, store) && is_ready(pod)))
+}
+
+fn is_on(pod: &Pod, store: &str) -> bool {
+    pod.labels().get(STORE_LABEL).is_some_and(|name| name == store)
 }
 
 pub(crate) fn has_ended(pod: &Pod) -> bool {

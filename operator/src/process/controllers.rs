@@ -63,7 +63,7 @@ pub(crate) async fn run(operator: Arc<Operator>, metrics: Arc<OperatorMetrics>) 
         Some(ObjectRef::new(name).within(namespace))
     };
 
-    // Waking is left to the resync, because the plane's pods need that time to connect.
+    // Waking is left to the resync, because a tenant that stays idle a little longer does no harm.
     let all_planes = changes_of(planes::of_kind(&operator, planes::PLANE_KIND), "");
     let sleepers = all_planes.filter_map({
         let stores = stores.clone();

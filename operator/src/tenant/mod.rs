@@ -27,6 +27,7 @@ mod model;
 mod plan;
 mod plane_data;
 mod plane_fate;
+mod plane_idle;
 mod plane_record;
 #[cfg(test)]
 mod races;

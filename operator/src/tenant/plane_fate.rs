@@ -11,13 +11,14 @@ use kube::ResourceExt as _;
 use serde_json::json;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::HISTORY_LABEL;
-use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, ERASED_LABEL, IDLE_LABEL, LEFT_LABEL, PLANE_LABEL};
+use tenure_provisioner::fleet::labels::{ANCHOR_LABEL, ERASED_LABEL, LEFT_LABEL, PLANE_LABEL};
 use tenure_provisioner::output::shell_word;
 use tenure_provisioner::transfer::Silent;
 use tenure_provisioner::transfer::backup::Until;
 use tenure_provisioner::transfer::restore::procedure::{RestoreOptions, RestoreSource, restore};
 
-use super::plane_record::{PlaneRecord, identity_of, mark, record_user, relabel, revision_of, users};
+use super::plane_idle::{self, PlaneIntent};
+use super::plane_record::{PlaneRecord, identity_of, record_user, relabel, revision_of, users};
 use super::saved_secrets::{self, Replacing};
 use super::steps::TenantScope;
 use super::{fresh_start, source, stored_keys};
@@ -52,24 +53,22 @@ pub(super) async fn follow(
     store: &str,
 ) -> Result<PlaneFate, Problem> {
     scope.status.conditions.retain(|condition| condition.type_ != PLANE_LEFT || tenant.labels.contains_key(LEFT_LABEL));
-    let (fate, is_resting) = match PlaneRecord::of(&tenant.labels) {
+    let (fate, intent) = match PlaneRecord::of(&tenant.labels) {
         Some(record) => {
             let namesake = setup_of(scope.operator, &record.title).await?;
             // Restored keys wait for their plane, which Git may bring much later.
             let is_resting = namesake.as_ref().map_or(users(scope).is_empty(), |plane| plane.is_asleep);
-            (follow_recorded(scope, link, tenant, store, record, namesake).await?, is_resting)
+            let fate = follow_recorded(scope, link, tenant, store, record, namesake).await?;
+            let is_meant_to_run = !is_resting && matches!(fate, PlaneFate::Usual);
+            (fate, if is_meant_to_run { PlaneIntent::Run } else { PlaneIntent::Rest })
         }
         None => {
             record_user(scope, link, tenant, store, None).await?;
-            (PlaneFate::Usual, false)
+            (PlaneFate::Usual, PlaneIntent::Unknown)
         }
     };
 
-    // Nobody is meant to connect then. The label outlives the Tenant of a customer who has left.
-    if !scope.object.spec.labels.contains_key(IDLE_LABEL) {
-        let is_idle = is_resting || !matches!(fate, PlaneFate::Usual);
-        mark(link, tenant, IDLE_LABEL, is_idle.then_some("true")).await;
-    }
+    plane_idle::declare(scope, link, tenant, store, intent).await;
     Ok(fate)
 }
 

@@ -73,7 +73,7 @@ pub(super) fn label_changes(object: &TenantObject, tenant: &api::Tenant) -> api:
         labels.remove(HISTORY_LABEL);
     }
 
-    // The fate of a plane decides whether its tenant is idle, unless the spec says (`plane_fate`).
+    // The fate of a plane decides whether its tenant is idle, unless the spec says (`plane_idle`).
     let is_of_plane = |name: &str| name == IDLE_LABEL && object.spec.kamaji.is_some();
     let is_unwanted =
         |name: &&String| owner_of(name) == Some(LabelOwner::User) && !is_of_plane(name) && !labels.contains_key(*name);

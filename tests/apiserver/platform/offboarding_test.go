@@ -30,6 +30,16 @@ func (c customer) scale(replicas int) {
 	c.sh(`kubectl patch tenantcontrolplane shop --type=merge -p '{"spec": {"controlPlane": {"deployment": {"replicas": %d}}}}'`, replicas)
 }
 
+// startPod gives the control plane a pod, which is not ready yet.
+func (c customer) startPod() {
+	c.sh(`kubectl run plane --image=none --labels=kamaji.clastix.io/name=shop,component.kamaji.clastix.io/datastore=shop \
+		--overrides='{"spec": {"nodeName": "none"}}'`)
+}
+
+func (c customer) makePodReady() {
+	c.sh(`kubectl patch pod plane --subresource=status -p '{"status": {"conditions": [{"type": "Ready", "status": "True"}]}}'`)
+}
+
 // awaitIdle waits for the label with which neither `check` nor an alert expects clients.
 func (c customer) awaitIdle(isIdle bool) {
 	c.t.Helper()
@@ -70,6 +80,8 @@ func TestCustomerSleepsLeavesAndIsFollowed(t *testing.T) {
 	}
 	second := c.awaitBackedUp(former)
 
+	c.startPod()
+	c.makePodReady()
 	for _, replicas := range []int{0, 2} {
 		c.scale(replicas)
 		c.awaitIdle(replicas == 0)
@@ -145,6 +157,8 @@ func TestSleepIsSeenWithoutAResync(t *testing.T) {
 	c.stopOperator()
 	c.sh("kubectl -n platform delete leases --all")
 	c.start(harness.Built(t, "tenure-operator"), "--namespace=platform", "--resync-seconds=3600")
+	c.startPod()
+	c.makePodReady()
 
 	// The operator's start is a look too, so only the second round tells.
 	for round := range 2 {
@@ -154,6 +168,51 @@ func TestSleepIsSeenWithoutAResync(t *testing.T) {
 		c.sh("kubectl annotate --overwrite tenant shop round=%d", round)
 		c.awaitIdle(false)
 	}
+}
+
+func TestStartingPlaneIsNoLostClient(t *testing.T) {
+	c, _ := startBackedUp(t)
+	staysIdle := func() {
+		t.Helper()
+		c.awaitReason("tenant/shop", "PlaneStarting", "NoPodReady")
+		harness.Equal(t, "idle", c.stored()["shop"].Labels["tenure.dev/idle"], "true")
+	}
+	sleepAndWake := func() {
+		t.Helper()
+		c.scale(0)
+		c.awaitIdle(true)
+		c.scale(2)
+		staysIdle()
+	}
+	awaitStartsEnd := func() {
+		t.Helper()
+		c.awaitIdle(false)
+		harness.Await(t, "the condition's end", func() bool {
+			return !strings.Contains(c.field("tenant/shop", ".status.conditions[*].type"), "PlaneStarting")
+		})
+	}
+
+	c.startPod()
+	sleepAndWake()
+	c.makePodReady()
+	awaitStartsEnd()
+
+	// The last pod is still ending, and no other one comes. The next operator knows since when.
+	c.sh("kubectl delete pod plane --grace-period=3600 --wait=false")
+	sleepAndWake()
+	c.stopOperator()
+	c.sh(`kubectl get tenant shop -o json |
+		jq '(.status.conditions[] | select(.type == "PlaneStarting")).lastTransitionTime = (now - 300 | todate)' |
+		kubectl replace --subresource=status -f -`)
+	c.startOperator()
+	awaitStartsEnd()
+
+	c.deletePlane()
+	c.obey("Restore")
+	c.awaitReason("tenant/shop", "Ready", "Active")
+	c.sh("%s", applying(`{apiVersion: kamaji.clastix.io/v1alpha1, kind: TenantControlPlane, metadata: {name: shop},
+  spec: {dataStore: shop, dataStoreSchema: shop, dataStoreUsername: shop}}`))
+	staysIdle()
 }
 
 // TestOffboarding gives the commands of docs/operations/offboarding.md. The tenant has moved, so a
