@@ -72,6 +72,19 @@ pub fn is_cached(file: &File, offset: u64) -> bool {
     read != Err(Errno::AGAIN)
 }
 
+/// Returns a count that rises whenever the calling thread reads from a disk, and not from the cache.
+pub fn disk_reads_of_thread() -> u64 {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage>::uninit();
+    // SAFETY: the structure is there to be filled for as long as the call takes.
+    if unsafe { libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) } != 0 {
+        return 0;
+    }
+
+    // SAFETY: the call succeeded, so it filled the structure.
+    let usage = unsafe { usage.assume_init() };
+    u64::try_from(usage.ru_inblock).unwrap_or(0)
+}
+
 /// Binds a socket to a new file with this mode. The file gets the mode of the socket that creates
 /// it. A umask is no way to do this, because it applies to every thread.
 pub fn bind_with_mode(socket: impl AsFd, path: &Path, mode: Mode) -> io::Result<()> {

@@ -62,6 +62,11 @@ pub fn is_cached(_file: &File, _offset: u64) -> bool {
     true
 }
 
+/// The system does not count them.
+pub fn disk_reads_of_thread() -> u64 {
+    0
+}
+
 pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux has abstract sockets"))
 }

@@ -33,6 +33,21 @@ fn hints_change_no_data() {
 }
 
 #[test]
+fn a_read_from_the_cache_is_no_read_of_the_disk() {
+    let file = tempfile::tempfile().unwrap();
+    file.write_all_at(b"kept", 0).unwrap();
+    for count in [crate::disk_reads_of_thread, portable::disk_reads_of_thread] {
+        // The first round may load this program's own code.
+        let [_, reads] = [(); 2].map(|()| {
+            let before = count();
+            file.read_exact_at(&mut [0; 4], 0).unwrap();
+            count() - before
+        });
+        assert_eq!(reads, 0);
+    }
+}
+
+#[test]
 fn a_socket_file_gets_its_mode() {
     for bind in [crate::bind_with_mode, portable::bind_with_mode] {
         let dir = tempfile::tempdir().unwrap();
