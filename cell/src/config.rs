@@ -192,6 +192,8 @@ pub struct StartOptions {
     /// The crate `tenure` starts the member. Where etcd ignores the settings about members, this
     /// member follows or refuses them.
     pub is_embedded: bool,
+    /// The member listens neither for clients nor for peers, so its host makes nearly all calls.
+    pub serves_only_host: bool,
     /// Empty: the member records none.
     pub zone: String,
     /// The largest request that the member takes from a client.

@@ -71,6 +71,7 @@ use crate::member::lessor::Lessor;
 use crate::member::logins::{self, Logins};
 use crate::member::memory_watch::{KeyWrites, MemoryWatch};
 use crate::member::promotions::Promotions;
+use crate::member::read_ahead::ReadAhead;
 use crate::member::retention::Retention;
 use crate::member::state_machine::{Background, CellObserver, CellStateMachine, load_leases};
 use crate::member::tenant_changes::TenantChanges;
@@ -604,12 +605,16 @@ fn open_member(
 
     let raft_config = raft::Config {
         append_paused: disk.append_paused(),
-        ..raft_config(config, identity, voters, &data_dir, runtime)?
+        // A reply to the host would only pass through the runtime.
+        reply_runtime: (!options.serves_only_host).then(|| runtime.clone()),
+        ..raft_config(config, identity, voters, &data_dir)?
     };
     let open_requests = OpenRequests::default();
     let undelivered = InFlight::within(memory.results, open_requests.clone());
     let turns = Arc::<Turns>::default();
+    let of_readers = store.clone();
     let applier = CellStateMachine {
+        read_ahead: ReadAhead::new(move |command| of_readers.read_ahead(command), tenure_system::disk_reads_of_thread),
         state_machine: state,
         undelivered,
         deaths: Arc::clone(&deaths),
@@ -715,7 +720,6 @@ fn raft_config(
     identity: Identity,
     initial_voters: Vec<u64>,
     data_dir: &DataDir,
-    runtime: &tokio::runtime::Handle,
 ) -> Result<raft::Config, OpenError> {
     let tick_ms = u64::try_from(config.heartbeat_interval.as_millis()).unwrap_or(u64::MAX).max(1);
     let ticks = |duration: Duration| {
@@ -737,7 +741,6 @@ fn raft_config(
         slow_apply: config.slow_apply,
         log_catchup_entries: config.snapshot_catchup_entries,
         cost_bytes: tenure_storage::command::cost_bytes,
-        reply_runtime: Some(runtime.clone()),
         ..raft::Config::new(identity.member_id, data_dir.log())
     })
 }

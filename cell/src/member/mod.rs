@@ -41,6 +41,7 @@ mod others;
 pub(crate) mod problems;
 pub(crate) mod promotions;
 pub(crate) mod purge;
+pub(crate) mod read_ahead;
 pub(crate) mod reclaim;
 pub(crate) mod retention;
 pub(crate) mod state_machine;

@@ -35,6 +35,7 @@ use crate::member::kept_states::KeptStates;
 use crate::member::lessor::Lessor;
 use crate::member::logins::Logins;
 use crate::member::memory_watch::KeyWrites;
+use crate::member::read_ahead::ReadAhead;
 use crate::member::reclaim::{Reclaimer, writes_of};
 use crate::member::tenant_changes::TenantChanges;
 use crate::member::watch_delivery::Deliveries;
@@ -50,6 +51,7 @@ pub(crate) struct Background {
 
 /// The state machine that raft-server drives.
 pub(crate) struct CellStateMachine {
+    pub(crate) read_ahead: ReadAhead,
     pub(crate) state_machine: StateMachine<RocksEngine>,
     /// Counts the bytes of outcomes that no request has fetched yet.
     pub(crate) undelivered: InFlight,
@@ -200,7 +202,7 @@ impl raft::StateMachine for CellStateMachine {
 
         self.costs.clear();
         let mut began = Instant::now();
-        let applied = self.state_machine.apply_round(&entries, |entry, place, tenant, outcome| {
+        let answer = |entry: usize, place: usize, tenant, outcome: Outcome| {
             let ended = Instant::now();
             let is_reclaim = matches!(outcome.result, Ok(Reply::Reclaim { .. }));
             self.costs.push(WriteCost {
@@ -215,7 +217,12 @@ impl raft::StateMachine for CellStateMachine {
             let is_wanted = wanted[entry].get(place).copied().unwrap_or(false);
             let held = if is_wanted { self.undelivered.hold(tenant, outcome.data_bytes()) } else { None };
             answers[entry].push(held.map(|held| Answer { outcome, _held: held }));
-        })?;
+        };
+
+        // The replay at a start blames each command for all memory that is taken meanwhile.
+        let may_read_ahead = self.key_writes.strong_count() == 0;
+        let commands = entries.iter().filter(|_| may_read_ahead).flat_map(|(_, commands)| commands);
+        let applied = self.read_ahead.beside(commands, || self.state_machine.apply_round(&entries, answer))?;
 
         self.turns.charge_writes(&self.costs, began);
         self.turns.apply_times.add(&self.costs);

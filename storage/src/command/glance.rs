@@ -103,7 +103,7 @@ impl Glance {
 
     /// Returns the first key that the command names. That of a txn is the key of its first compare,
     /// or else of its first operation.
-    fn first_key(&self) -> Result<Option<Bytes>, Fault> {
+    pub(crate) fn first_key(&self) -> Result<Option<Bytes>, Fault> {
         let mut r = Decoder::new(self.body.clone(), "command");
         match r.u8()? {
             3 => key_of_put(&mut r).map(Some),

@@ -30,6 +30,7 @@ pub use self::reader::{HashKv, RangeSummary, TenantReader};
 pub(crate) use self::shared::StoreShared;
 pub(crate) use self::tenant::StoredTenant;
 pub use self::tenant::{AppliedCounts, Arrival, SpaceCause, TenantState};
+use crate::command::Glance;
 use crate::engine::{Engine, Family, Pacing};
 use crate::error::Fault;
 use crate::headroom::{Headroom, Rank};
@@ -94,6 +95,18 @@ impl<E: Engine> Store<E> {
     #[doc(hidden)]
     pub fn step_census(&self, tenant: TenantId) -> Result<CensusStep, Fault> {
         self.shared.counts.step_census(&*self.engine, tenant)
+    }
+
+    /// Internal. Reads what `apply` will read for the first key of an encoded command, so that the
+    /// caches have those rows. A fault is left for `apply` to meet.
+    #[doc(hidden)]
+    pub fn read_ahead(&self, command: &Bytes) {
+        let glance = Glance::at(command);
+        if let Ok(Some(key)) = glance.first_key()
+            && let Some(tenant) = self.reader(glance.tenant)
+        {
+            let _ = tenant.read_ahead(&key);
+        }
     }
 
     /// Returns all tenants, in the order of their creation.

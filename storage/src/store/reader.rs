@@ -125,6 +125,18 @@ impl<E: Engine> TenantReader<E> {
         quota_bytes(self.limit(Limit::StoredBytes), self.shared.quota_bytes.load(Ordering::Relaxed))
     }
 
+    /// Reads the rows that a write of this key reads.
+    pub(super) fn read_ahead(&self, key: &[u8]) -> Result<(), Fault> {
+        let tenant = self.tenant.id;
+        let head = self.engine.latest(Family::Head, &head::encode_key(tenant, key))?.map(Head::decode).transpose()?;
+        let Some(live) = head.filter(|head| !head.tombstone) else { return Ok(()) };
+
+        if self.tenant.hub.wants_prev_kv() {
+            self.engine.read_latest(Family::Kv, &version::encode(tenant, key, live.at, false), |_| ())?;
+        }
+        Ok(())
+    }
+
     /// Returns true if the tenant has the key of a kube-apiserver that compacts it.
     ///
     /// # Errors
