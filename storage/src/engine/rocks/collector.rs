@@ -132,6 +132,12 @@ impl Looks {
             return relocate(&mut pass, Wanted::All);
         }
 
+        let newly_dead = upkeep.deaths.lock().take_new();
+        let dead = upkeep.deaths.lock().unmerged();
+        if newly_dead.is_any() && upkeep.price().favours_waiting(newly_dead.bytes(), dead.bytes()) {
+            return Ok(());
+        }
+
         // A purge that is running frees the garbage. A member that starts does not know yet where
         // large values belong.
         let relocation = upkeep.one_relocation.try_lock().filter(|_| database.uses_blob_files().is_some());

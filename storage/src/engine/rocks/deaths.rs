@@ -21,6 +21,11 @@ impl Dead {
         self.events > 0
     }
 
+    /// Returns the size of the rows before compression.
+    pub(super) fn bytes(self) -> u64 {
+        self.small_bytes + self.large_bytes
+    }
+
     /// Returns what the rows take at most, in tables and in blob files of these sizes.
     pub(super) fn bytes_in(self, table_bytes: u64, blob_bytes: u64) -> u64 {
         (self.small_bytes.min(table_bytes) + self.large_bytes).min(table_bytes + blob_bytes)
@@ -48,6 +53,8 @@ pub(super) struct Deaths {
     all: Dead,
     /// The part of `all` that merges have dealt with.
     merged: Dead,
+    /// The part of `all` that the collector has looked at.
+    seen: Dead,
     /// What views have kept through merges, and the write that all views must have seen first.
     kept: Option<(Dead, u64)>,
 }
@@ -59,7 +66,7 @@ pub(super) struct DeathMark(Dead);
 impl Deaths {
     /// Returns the count for a database whose past is not known.
     pub(super) fn unknown() -> Self {
-        Deaths { all: Dead::new(0, 0), merged: Dead::default(), kept: None }
+        Deaths { all: Dead::new(0, 0), merged: Dead::default(), seen: Dead::default(), kept: None }
     }
 
     pub(super) fn add(&mut self, dead: Dead) {
@@ -69,6 +76,11 @@ impl Deaths {
     /// Returns what the next merge can drop.
     pub(super) fn unmerged(&self) -> Dead {
         self.all.minus(self.merged)
+    }
+
+    /// Returns what has died since the last call.
+    pub(super) fn take_new(&mut self) -> Dead {
+        self.all.minus(std::mem::replace(&mut self.seen, self.all))
     }
 
     pub(super) fn with_kept(&self) -> Dead {
@@ -108,6 +120,17 @@ mod tests {
         deaths.add(Dead::new(2, 20));
         marks.into_iter().for_each(|mark| deaths.note_merged(mark, None));
         assert_eq!(deaths.unmerged(), Dead::new(2, 20));
+    }
+
+    #[test]
+    fn deaths_are_new_once_whatever_is_merged() {
+        let mut deaths = Deaths::unknown();
+        deaths.add(Dead::new(1, 10));
+        assert_eq!(deaths.take_new().bytes(), 11);
+
+        deaths.note_merged(deaths.mark(), None);
+        deaths.add(Dead::new(1, 2));
+        assert_eq!([deaths.take_new().bytes(), deaths.take_new().bytes()], [3, 0]);
     }
 
     #[test]

@@ -27,6 +27,9 @@ const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
 /// request, which has this size on cloud disks, and RocksDB would not notice.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
+/// Part of a memtable that its filter takes. That gives a tombstone about ten bits.
+const MEMTABLE_FILTER_SHARE: f64 = 0.02;
+
 /// Internal. For tests: engines that are opened from then on reach several levels with some MB.
 #[doc(hidden)]
 pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
@@ -186,6 +189,13 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         // compaction of level 0 rewrites each file that it touches in the level below. So the files
         // and that level are small.
         cf.set_max_bytes_for_level_base(write_buffer_bytes as u64 / 4);
+    }
+
+    // A reclaim looks up old rows of this family, and fills the memory with their tombstones. Each
+    // look-up would search those in vain.
+    if family == Family::Rev {
+        cf.set_memtable_whole_key_filtering(true);
+        cf.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
     }
 
     if SMALL_LEVELS.load(Ordering::Relaxed) {

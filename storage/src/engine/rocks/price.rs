@@ -15,6 +15,10 @@ const PRICE_MAX: f64 = 2.0;
 /// At that price, upkeep rests so many times as long as it works.
 const REST_PER_WORK_MAX: f64 = 3.0;
 
+/// At that price, work waits while the last look has added more than one in so many dead bytes. So
+/// a steady flow of deaths waits for so many looks.
+const LOOKS_WAITED_MAX: f64 = 60.0;
+
 /// A byte of a table costs as much to rewrite as so many bytes of a blob file, because tables have
 /// small rows and a stronger compression.
 const TABLE_COST: u64 = 4;
@@ -38,6 +42,12 @@ impl Price {
 
     pub(super) fn is_met(self, freed_bytes: u64, cost_bytes: u64) -> bool {
         freed_bytes as f64 >= self.0 * cost_bytes as f64
+    }
+
+    /// Returns whether values die so fast that work should wait. A merge costs the same however
+    /// much it frees, so one merge after a long reclaim saves several during it.
+    pub(super) fn favours_waiting(self, newly_dead_bytes: u64, dead_bytes: u64) -> bool {
+        newly_dead_bytes as f64 * LOOKS_WAITED_MAX * self.0 / PRICE_MAX > dead_bytes as f64
     }
 
     /// Returns the rest after work that took this long. So the rate follows the disk's speed.
@@ -128,6 +138,16 @@ mod tests {
             (0..10).map(|number| BlobFile { number, bytes: 5_000, garbage_bytes: 0, checksum: 0 }).collect();
         let count = |small_files_max| Wanted::Garbage { small_files_max }.choose(files.clone(), Price(1.0), 0).len();
         assert_eq!([count(10), count(9)], [0, 10]);
+    }
+
+    #[test]
+    fn work_waits_for_the_end_of_a_reclaim_and_the_less_the_fuller_the_disk_is() {
+        let first_look_of_work = |spare_bytes, reclaim_looks: u64| {
+            let price = Price::new(spare_bytes, 100);
+            (1..).find(|look| !price.favours_waiting(u64::from(*look <= reclaim_looks), reclaim_looks.min(*look)))
+        };
+        assert_eq!([0, 25, 1_000].map(|looks| first_look_of_work(1_000, looks).unwrap()), [1, 26, 60]);
+        assert_eq!([100, 10, 0].map(|spare_bytes| first_look_of_work(spare_bytes, 1_000).unwrap()), [30, 3, 1]);
     }
 
     #[test]
