@@ -5,7 +5,8 @@
 # usage: large.sh [STORE:GB]…
 #
 # Each run takes one store through STEPS. Half of its GB are live pods, and half are their history.
-# The script fails if a run fails, or if a cost of Tenure grows faster than the data.
+# The script fails if a run fails, or if a cost or a p99 of Tenure grows faster than the data.
+# Nothing else may write to the disk meanwhile, because the disk counts the written bytes.
 #
 # Each step's figures go into a file in LARGE_DIR, which is temporary unless the caller names it.
 # In a named one the same command goes on after the last step that has its file. UNTIL=STEP ends
@@ -70,6 +71,11 @@ costs_of() {
   awk 'NR == 1 { cpu = ($14 + $15 + $16 + $17) * 10 } /^read_bytes/ { read = $2 } /^write_bytes/ { written = $2 }
     END { print cpu, read, written }' "/proc/$1/stat" "/proc/$1/io"
 }
+
+# Prints the bytes that have been written to the disk of this directory, or nothing if that is not
+# known. A process is charged a whole folio of the page cache for each append to the raft log, and
+# folios grow during a long run. So its own count would grow faster than what it writes.
+disk_written() { awk '{ printf "%.0f", $7 * 512 }' "/sys/dev/block/$(stat -c %Hd:%Ld .)/stat" 2> /dev/null || true; }
 
 # Waits until the server has used next to no CPU, and no disk, for two seconds.
 rest() {
@@ -196,7 +202,7 @@ step_restore() {
 # Does one step, and writes its figures. The seconds end with the step, and the costs when the
 # server rests.
 measure() { # STEP
-  local began took_ms
+  local began took_ms written_before
   [ -n "$server" ] || { start && rest; }
   ! declare -F "before_$1" > /dev/null || "before_$1"
   drop_cache
@@ -207,17 +213,21 @@ measure() { # STEP
     echo 5 > "/proc/$server/clear_refs"
   fi
 
+  sync -f .
+  written_before=$(disk_written)
   began=$(now_ms)
   "step_$1"
   took_ms=$(($(now_ms) - began))
   rest
+  sync -f .
 
-  jq -c --argjson took_ms $took_ms --arg before "$costs_before" --arg after "$(costs_of "$server")" \
+  jq -c --arg disk "$written_before $(disk_written)" --argjson took_ms $took_ms --arg before "$costs_before" --arg after "$(costs_of "$server")" \
     --arg tool "$(< work/tool)" --argjson peak_kib "$(peak_kib "$server")" \
     --argjson disk_kib "$(du -sk --exclude removed $data 2> /dev/null | cut -f 1)" '
     def numbers: split(" ") | map(tonumber);
     def cost($at): ($after | numbers)[$at] - ($before | numbers)[$at] + ($tool | numbers)[$at];
-    {seconds: ($took_ms / 1e3), cpu: (cost(0) / 1e3), read: (cost(1) / 1e9), written: (cost(2) / 1e9),
+    def written: if $disk == " " then cost(2) else $disk | numbers | .[1] - .[0] end;
+    {seconds: ($took_ms / 1e3), cpu: (cost(0) / 1e3), read: (cost(1) / 1e9), written: (written / 1e9),
      memory: (($peak_kib + ($tool | numbers)[3]) / 1024), disk: ($disk_kib * 1024 / 1e9),
      p99: (if .latency then .latency.p99_us / 1e3 else null end)}' work/load > work/figures
 
@@ -262,18 +272,18 @@ report() {
     def row: "| " + (map(tostring) | join(" | ")) + " |";
     def by_step: group_by(.step as $step | $steps / " " | index($step))[];
     def growth($name; $floor): (.[1].gb / .[0].gb) as $of_data | map(.[$name]) as [$small, $large]
-      | if $small == 0 or $large < $floor then "-" else $large / $small
+      | if ($small // 0) == 0 or $large < $floor then "-" else $large / $small
         | "\(rounded)" + (if $name != "seconds" and . > $of_data * $tolerance then " (faster)" else "" end) end;
 
     "| step | store | GB | seconds | CPU, s | read, GB | written, GB | peak memory, MiB | files after it, GB | p99, ms |",
     "|---|---|---:|---:|---:|---:|---:|---:|---:|---:|",
     (by_step[] | [.step, .store, .gb] + ([.seconds, .cpu, .read, .written, .memory, .disk, .p99] | map(rounded)) | row),
     "",
-    "| growth | store | data | seconds | CPU | read | written | peak memory | files |",
-    "|---|---|---:|---:|---:|---:|---:|---:|---:|",
+    "| growth | store | data | seconds | CPU | read | written | peak memory | files | p99 |",
+    "|---|---|---:|---:|---:|---:|---:|---:|---:|---:|",
     (group_by(.store != "tenured")[] | by_step | select(length > 1) | [min_by(.gb), max_by(.gb)]
       | [.[0].step, .[0].store, (.[1].gb / .[0].gb | rounded), growth("seconds"; 0), growth("cpu"; 1), growth("read"; 0.1),
-         growth("written"; 0.1), growth("memory"; 0), growth("disk"; 0.1)] | row)'
+         growth("written"; 0.1), growth("memory"; 0), growth("disk"; 0.1), growth("p99"; 0)] | row)'
 }
 
 if make_group 2> /dev/null; then
