@@ -21,6 +21,7 @@ use crate::followed::Followed;
 use crate::full::resume_writes;
 use crate::leases::Leases;
 use crate::running::SharedMember;
+use crate::watch;
 
 /// The keys and leases of one tenant. It is cheap to clone, and many tasks may use it at once.
 ///
@@ -150,24 +151,7 @@ impl Client {
 
     /// Watches a [`KeyRange`] from now on, or as [`WatchOptions`] say.
     pub fn watch(&self, range: impl Into<WatchOptions>) -> Result<Watcher> {
-        let (followed, mut refusal) = (self.tenant.clone(), None);
-        let events = self.member.stream(|cell, feed| {
-            // The watch begins before this call returns, so that it has the caller's next write.
-            let begun = followed.local(&cell).and_then(|tenant| {
-                let watcher = CellClient::new(tenant.clone()).watch(range.into()).map_err(Error::of);
-                Ok((tenant, watcher.inspect_err(|error| refusal = Some(error.clone()))?))
-            });
-            async move {
-                let (tenant, mut watcher) = begun?;
-                loop {
-                    match watcher.next().await {
-                        Ok(events) => feed.send(events).await?,
-                        Err(error) => return Err(followed.explain(&cell, &tenant, Error::of(error)).await),
-                    }
-                }
-            }
-        });
-        refusal.map_or(Ok(Watcher(events)), Err)
+        watch::begin(&self.member, &self.tenant, range.into()).map(Watcher)
     }
 
     /// Grants a lease, which expires unless it is renewed within `ttl`. The TTL is rounded down to

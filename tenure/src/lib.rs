@@ -195,6 +195,7 @@
 //! In Tenure's repository, `cargo run -p tenure --example one_member` runs an example.
 
 #![deny(missing_docs)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod builder;
 mod candidates;
@@ -225,6 +226,7 @@ mod start_notes;
 mod store;
 mod tenant_watch;
 mod waits;
+mod watch;
 
 #[doc(no_inline)]
 pub use bytes::Bytes;

@@ -61,6 +61,12 @@ pub(crate) struct Parts {
     runtime: Handle,
 }
 
+impl Drop for Parts {
+    fn drop(&mut self) {
+        self.parked.close();
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct MemberThread {
     data_dir: PathBuf,

@@ -1,8 +1,8 @@
 //! The member that all handles share, and how a call gets from the host to it.
 //!
 //! A call begins on the host's thread, so a get at a member that is alone needs no other. A call
-//! that has to wait becomes a task of the member's runtime (`parked.rs`). So the host needs no
-//! timer and no runtime.
+//! that has to wait for more than a moment becomes a task of the member's runtime (`parked.rs`). So
+//! the host needs no timer and no runtime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::known_leases::KnownLeases;
 use crate::majority::await_set_up;
 use crate::member_thread::{MemberThread, Parts};
+use crate::parked::WaitingCall;
 
 /// Pause before a step is repeated that the member could not take.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -123,11 +124,24 @@ impl SharedMember {
         match begun {
             Either::Left(result) => result.map_err(|error| self.thread.explain(error)),
             Either::Right(mut waiting) => {
+                self.attend(&waiting).await?;
                 let answer = self.unless_ended(&mut waiting.answer).await?;
                 let unanswered = |_| Error::new(ErrorKind::Failed, "the call has met a bug: the log has its panic");
                 answer.map_err(unanswered).flatten().map_err(|error| self.thread.explain(error))
             }
         }
+    }
+
+    /// Spares a brief call its changes of thread.
+    async fn attend<T>(&self, waiting: &WaitingCall<T>) -> Result<()> {
+        if waiting.is_worth_attending() {
+            // The host's other calls begin first, so that all of them share one sync.
+            tokio::task::yield_now().await;
+        }
+        if waiting.is_worth_attending() {
+            self.thread.enter(|parts| parts.parked.attend(waiting))?;
+        }
+        Ok(())
     }
 
     /// Returns the items that a task of the member feeds, and then the error that ends the task.

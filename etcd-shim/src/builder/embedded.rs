@@ -171,7 +171,9 @@ impl Embedded {
             let on_open = |services: &ListenerServices, addresses: &[SocketAddr]| {
                 let _ = opened.set(InProcess { services: services.clone(), addresses: addresses.to_vec() });
             };
-            self.builder.clone().assemble(self.data_dir.clone(), self.options.clone(), backup, on_open).await
+            let serves_only_host = !self.has_listeners() && self.builder.peer_listen.is_empty();
+            let options = StartOptions { serves_only_host, ..self.options.clone() };
+            self.builder.clone().assemble(self.data_dir.clone(), options, backup, on_open).await
         })
     }
 }
