@@ -458,10 +458,44 @@ impl Watcher {
     /// Does the same for a network client, which says by itself whether it requires a leader.
     pub(crate) async fn next_even_if_cut_off(&self) -> Result<Vec<WatchEvent>, WatchError> {
         loop {
+            if let Some(events) = self.next_unless_idle().await? {
+                return Ok(events);
+            }
+            tokio::select! {
+                biased;
+                () = self.signal.notified() => {}
+                () = self.tenant.moved() => return Err(CellError::Moved.into()),
+            }
+        }
+    }
+
+    /// Internal. Returns what is notified when an idle watcher has something to do.
+    #[doc(hidden)]
+    pub fn signal(&self) -> Arc<Notify> {
+        Arc::clone(&self.signal)
+    }
+
+    /// Internal. Waits for the errors that end [`Watcher::next`] without such a notice.
+    #[doc(hidden)]
+    pub async fn interrupted(&self) -> WatchError {
+        tokio::select! {
+            biased;
+            () = self.tenant.moved() => CellError::Moved.into(),
+            () = self.tenant.leader_lost() => CellError::NoLeader.into(),
+        }
+    }
+
+    /// Internal. Returns the next events, or `None` if this member has no further ones yet.
+    ///
+    /// # Errors
+    /// [`WatchError`]. The watch has ended then.
+    #[doc(hidden)]
+    pub async fn next_unless_idle(&self) -> Result<Option<Vec<WatchEvent>>, WatchError> {
+        loop {
             match self.stream.pop() {
                 Some(WatchMessage::Events { batch, .. }) => {
                     let events = batch.events.iter().map(WatchEvent::decode).collect::<Result<_, _>>();
-                    return events.map_err(|fault| self.tenant.report(fault).into());
+                    return events.map(Some).map_err(|fault| self.tenant.report(fault).into());
                 }
                 Some(WatchMessage::Compacted { compact_revision, .. }) => {
                     return Err(WatchError::Compacted { compact_revision });
@@ -481,11 +515,7 @@ impl Watcher {
                         Err(error) => return Err(error.into()),
                     }
                 }
-                None => tokio::select! {
-                    biased;
-                    () = self.signal.notified() => {}
-                    () = self.tenant.moved() => return Err(CellError::Moved.into()),
-                },
+                None => return Ok(None),
             }
         }
     }

@@ -3,7 +3,8 @@
 //! When a client or an operator asks, this member asks every other one. An open connection proves
 //! nothing, because a process that is stopped keeps its connections. A member that does not answer
 //! within `ANSWER_WITHIN` counts as down. So does one that answers that it has stalled, because an
-//! answer is less than a client needs.
+//! answer is less than a client needs. So does one that is stopping, because a stop can take a
+//! minute, and nobody may take a second member away meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -232,8 +233,11 @@ impl Inner {
         let blockage = if is_blocked { self.raft.blockage() } else { None };
         let stall_text = blockage.map(|blockage| blockage.to_string()).or(stall.map(|stall| stall.to_string()));
 
+        let is_stopping = *self.is_stopping.borrow();
+        let stall_text = stall_text.or_else(|| is_stopping.then(|| "is stopping".to_string()));
+
         let serving = match self.retention.set_up_at.get() {
-            Some(set_up_at) if !*self.is_stopping.borrow() => set_up_at.elapsed(),
+            Some(set_up_at) if !is_stopping => set_up_at.elapsed(),
             Some(_) | None => Duration::ZERO,
         };
         let connected = if asked.with_clients {

@@ -30,6 +30,9 @@ const ASK_PERIOD: Duration = Duration::from_millis(250);
 /// Time over which any stop may be spread. It is a part of [`STOP_BEYOND_DELAY`].
 const ASSURED_SPREAD: Duration = Duration::from_secs(10);
 
+/// A stop that is spread over so long says so, because it would look like a hang.
+const LOGGED_SPREAD_MIN: Duration = Duration::from_secs(1);
+
 /// Time that each connection of a large crowd gets, on a member with one core. The other members
 /// then spend about a tenth of a core on the handshakes.
 const TIME_ON_ONE_CORE: Duration = Duration::from_millis(5);
@@ -211,7 +214,14 @@ impl Departures {
         let connections = if cell.raft_status().voters > 1 { connections } else { 0 };
         let spread = times.spread(u32::try_from(connections).unwrap_or(u32::MAX), MemberSize::own());
 
-        if spread > ASSURED_SPREAD && !cell.does_any_peer_serve().await { ASSURED_SPREAD } else { spread }
+        let is_cut_off = spread > ASSURED_SPREAD && !cell.does_any_peer_serve().await;
+        let spread = if is_cut_off { ASSURED_SPREAD } else { spread };
+
+        if spread >= LOGGED_SPREAD_MIN {
+            let seconds_max = (spread + DRAIN_TIMEOUT).as_secs();
+            tracing::info!(connections, seconds_max, "send the clients away gradually; a second signal cuts them off");
+        }
+        spread
     }
 
     /// Sends one group after the other away. Returns when each has left or is cut.

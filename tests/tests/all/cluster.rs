@@ -185,6 +185,11 @@ async fn a_leader_hands_over_before_its_delay_to_a_member_that_stays() {
 
     cluster.members[stopping].begin_stop();
     cluster.members[stopping].wait_for("serve on until load balancers have noticed");
+
+    // Nobody who asks before the next restart is told that the cell has a member to spare.
+    let is_named = async || status(&cluster.members[staying]).await.errors == [format!("m{stopping} is down")];
+    until("the stopping member counts as down", async || is_named().await.then_some(())).await;
+
     cluster.members[leader].begin_stop();
     until("the member that stays leads", async || (leader_of(&cluster).await == staying).then_some(())).await;
 
