@@ -171,9 +171,10 @@ impl CellReport {
                 // A replacement that was left half done: with this vote one more member could fail.
                 let is_copying = problems.of(member.id).is_some_and(|of| of.copy.is_some());
                 let first = if is_copying { "wait until it has copied the cell, and then " } else { "" };
+                // A member gets its name when it has caught up.
+                let name = if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() };
                 let what = format!(
-                    "member {:?} has no vote yet, so the cell has only {voters} voters: {first}{}",
-                    member.name,
+                    "member {name:?} has no vote yet, so the cell has only {voters} voters: {first}{}",
                     CellChange::Promote(member.id).advice(&self.status)
                 );
                 self.add("learner", what, "cell status");
