@@ -4,9 +4,9 @@
 //! would wake a thread of the member, only to find that the put still waits. So the call is parked,
 //! and whoever wakes it starts the task. That is mostly a thread of the member, which runs it next.
 //!
-//! On a fast disk, waking two idle processors takes almost as long as the put's sync. So while all
+//! On a fast disk, waking two idle processors takes almost as long as the put's sync. So while
 //! calls are *brief*, the host's thread *attends* the newest one: that thread stays awake, and
-//! polls the call itself. On a slower disk no write is brief, and each one ends the attending.
+//! polls the call itself. On a slower disk no write is brief, so none is attended.
 //!
 //! What must hold: [`ParkedCalls`] alone owns a parked call, and its waker does not. So no call
 //! outlives the member. The host's thread attends only a call that is younger than [`BRIEF`].
@@ -25,10 +25,13 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 /// Longest time of a brief call. It has room for the sync of a local SSD, and not of a cloud disk.
-const BRIEF: Duration = Duration::from_micros(300);
+const BRIEF: Duration = Duration::from_micros(400);
 
-/// Brief calls in a row from which on the next one is likely to be brief too.
-const BRIEF_STREAK: u64 = 8;
+/// A brief call earns a point, and a longer one costs several. So calls are attended while nearly
+/// all are brief, and one slow sync does not end that.
+const POINTS_TO_ATTEND: u64 = 8;
+const POINTS_MAX: u64 = 24;
+const POINTS_OF_LONG_CALL: u64 = 4;
 
 /// The calls that the host waits for.
 pub(crate) struct ParkedCalls {
@@ -37,8 +40,8 @@ pub(crate) struct ParkedCalls {
     calls: Mutex<HashMap<u64, CallState>>,
     /// Read-locked by a thread that hands a call to the runtime, and so owns the call for a moment.
     handover: RwLock<()>,
-    /// The brief calls that have ended since the last longer one.
-    streak: AtomicU64,
+    /// See [`POINTS_TO_ATTEND`]. A lost update does no harm.
+    points: AtomicU64,
 }
 
 enum CallState {
@@ -72,7 +75,7 @@ impl ParkedCalls {
             numbers,
             calls: Mutex::default(),
             handover: RwLock::new(()),
-            streak: AtomicU64::new(0),
+            points: AtomicU64::new(0),
         })
     }
 
@@ -160,11 +163,10 @@ impl ParkedCalls {
 impl Alarm {
     fn note_end(&self) {
         let Some(calls) = self.calls.upgrade() else { return };
-        if self.began.elapsed() < BRIEF {
-            calls.streak.fetch_add(1, Ordering::Relaxed);
-        } else {
-            calls.streak.store(0, Ordering::Relaxed);
-        }
+        let before = calls.points.load(Ordering::Relaxed);
+        let is_brief = self.began.elapsed() < BRIEF;
+        let points = if is_brief { before + 1 } else { before.saturating_sub(POINTS_OF_LONG_CALL) };
+        calls.points.store(points.min(POINTS_MAX), Ordering::Relaxed);
     }
 }
 
@@ -181,7 +183,7 @@ impl<T> WaitingCall<T> {
     pub(crate) fn is_worth_attending(&self) -> bool {
         self.alarm.calls.upgrade().is_some_and(|calls| {
             let is_newest = calls.numbers.load(Ordering::Relaxed) == self.alarm.number + 1;
-            is_newest && calls.streak.load(Ordering::Relaxed) >= BRIEF_STREAK
+            is_newest && calls.points.load(Ordering::Relaxed) >= POINTS_TO_ATTEND
         })
     }
 }
@@ -231,7 +233,7 @@ mod tests {
     #[test]
     fn a_call_that_is_not_brief_frees_that_thread_and_ends_the_attending() {
         let (runtime, calls, sender, mut waiting) = parked();
-        calls.streak.store(BRIEF_STREAK, Ordering::Relaxed);
+        calls.points.store(POINTS_TO_ATTEND, Ordering::Relaxed);
         assert!(waiting.is_worth_attending());
         calls.attend(&waiting);
 
@@ -251,7 +253,7 @@ mod tests {
     fn only_the_newest_call_is_attended() {
         let (_runtime, calls, _sender, older) = parked();
         let newer = calls.park(std::future::pending::<()>().boxed());
-        calls.streak.store(BRIEF_STREAK, Ordering::Relaxed);
+        calls.points.store(POINTS_TO_ATTEND, Ordering::Relaxed);
         assert_eq!([older.is_worth_attending(), newer.is_worth_attending()], [false, true]);
     }
 }
