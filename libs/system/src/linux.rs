@@ -72,7 +72,7 @@ pub fn is_cached(file: &File, offset: u64) -> bool {
     read != Err(Errno::AGAIN)
 }
 
-/// Returns a count that rises whenever the calling thread reads from a disk, and not from the cache.
+/// Returns a count that rises when the calling thread reads from a disk, and not from the cache.
 pub fn disk_reads_of_thread() -> u64 {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::uninit();
     // SAFETY: the structure is there to be filled for as long as the call takes.

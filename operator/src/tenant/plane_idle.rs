@@ -39,8 +39,8 @@ pub(super) async fn declare(
     let is_by_spec = scope.object.spec.labels.contains_key(IDLE_LABEL);
     let was_idle = tenant.labels.get(IDLE_LABEL).is_some_and(|value| value == "true");
 
-    let is_awaited = !is_by_spec && was_idle && intent == PlaneIntent::Run && !is_up(scope, store).await;
-    let is_starting = is_awaited && note_start(scope) < STARTING_SECONDS_MAX;
+    let is_expected = !is_by_spec && was_idle && intent == PlaneIntent::Run && !is_up(scope, store).await;
+    let is_starting = is_expected && note_start(scope) < STARTING_SECONDS_MAX;
     if !is_starting {
         scope.status.conditions.retain(|condition| condition.type_ != PLANE_STARTING);
     }
