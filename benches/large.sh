@@ -180,10 +180,10 @@ step_defrag() { ctl defrag > /dev/null; }
 
 before_restore() {
   # etcd's snapshot has the state of the step `copy`.
-  [ "$store" = etcd ] || sample > work/sample
+  [ -e work/sample ] || sample > work/sample
   stop
-  [ "$store" != etcd ] || rm -rf work/data
-  rm -rf work/restored
+  # On a disk with less room, a member would copy more to free dead values.
+  rm -rf work/data work/restored
   data=work/restored
 }
 step_restore() {
@@ -264,13 +264,16 @@ figures() {
   done | jq -s .
 }
 
-# Prints the figures, and their growth from each store's smallest run to its largest. A growth is
-# not judged if its cost stays below a second or 100 MB, because noise decides such a cost.
+# Prints the figures, and their growth from each store's smallest run to its largest. A step's cost
+# is not judged below a second, or below a hundredth of the data, because upkeep that a timer starts
+# decides such a cost. The sum of all steps has those costs too.
 report() {
   figures "$@" | jq -r --arg steps "${STEPS[*]}" --argjson tolerance $TOLERANCE '
     def rounded: if . == null then "" elif . >= 100 then round elif . >= 1 then (. * 10 | round) / 10 else (. * 100 | round) / 100 end;
     def row: "| " + (map(tostring) | join(" | ")) + " |";
     def by_step: group_by(.step as $step | $steps / " " | index($step))[];
+    def summed: {step: "all", store: .[0].store, gb: .[0].gb, memory: (map(.memory) | max), disk: (map(.disk) | max)}
+      + ([("seconds", "cpu", "read", "written") as $name | {($name): (map(.[$name]) | add)}] | add);
     def growth($name; $floor): (.[1].gb / .[0].gb) as $of_data | map(.[$name]) as [$small, $large]
       | if ($small // 0) == 0 or $large < $floor then "-" else $large / $small
         | "\(rounded)" + (if $name != "seconds" and . > $of_data * $tolerance then " (faster)" else "" end) end;
@@ -281,9 +284,10 @@ report() {
     "",
     "| growth | store | data | seconds | CPU | read | written | peak memory | files | p99 |",
     "|---|---|---:|---:|---:|---:|---:|---:|---:|---:|",
-    (group_by(.store != "tenured")[] | by_step | select(length > 1) | [min_by(.gb), max_by(.gb)]
-      | [.[0].step, .[0].store, (.[1].gb / .[0].gb | rounded), growth("seconds"; 0), growth("cpu"; 1), growth("read"; 0.1),
-         growth("written"; 0.1), growth("memory"; 0), growth("disk"; 0.1), growth("p99"; 0)] | row)'
+    (group_by(.store != "tenured")[] | (by_step, (group_by(.gb) | map(summed))) | select(length > 1)
+      | [min_by(.gb), max_by(.gb)] | (.[1].gb / 100) as $least_gb
+      | [.[0].step, .[0].store, (.[1].gb / .[0].gb | rounded), growth("seconds"; 0), growth("cpu"; 1), growth("read"; $least_gb),
+         growth("written"; $least_gb), growth("memory"; 0), growth("disk"; 0), growth("p99"; 0)] | row)'
 }
 
 if make_group 2> /dev/null; then
