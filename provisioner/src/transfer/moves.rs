@@ -77,15 +77,20 @@ pub async fn move_tenant(
     check(from, to, tenant, options).await?;
     warn_of_sharing(to, &tenant.name, progress).await;
 
+    let mut tenant = tenant.clone();
     for _ in 1..ATTEMPTS_MAX {
-        match attempt(from, to, tenant, report).await {
+        match attempt(from, to, &tenant, report).await {
             Err(error)
                 if matches!(error, TransferError::GivenUp(_)) || error.refusal() == Some(AdminRefusal::Compacted) => {}
             moved => return moved,
         }
+
+        // The copy has the writes since the last look, and would seem to be later than the tenant.
+        let now = retry!(from, from.tenant(&tenant.name).await)?;
+        tenant = now.filter(|now| now.id == tenant.id).unwrap_or(tenant);
     }
-    match attempt(from, to, tenant, report).await {
-        Err(error) if error.refusal() == Some(AdminRefusal::Compacted) => Err(outrun(tenant)),
+    match attempt(from, to, &tenant, report).await {
+        Err(error) if error.refusal() == Some(AdminRefusal::Compacted) => Err(outrun(&tenant)),
         moved => moved,
     }
 }
