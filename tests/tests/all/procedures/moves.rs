@@ -161,6 +161,21 @@ async fn a_revocation_during_the_pause_is_not_lost_in_silence() {
 }
 
 #[tokio::test]
+async fn a_second_attempt_replaces_the_first_ones_copy_with_later_writes() {
+    let (west, east) = &two_cells().await;
+    let client = west.filled("acme").await;
+    let at_the_start = west.tenant("acme").await.unwrap();
+    client.put("in the first copy", "").await.unwrap();
+
+    // This write waits until the old cell has given the first attempt up.
+    let steps = Steps::before(Step::LetGo, async { _ = client.put("in the second copy", "").await.unwrap() });
+    let (from, to) = (&mut west.admin("west").await, &mut east.admin("east").await);
+    let moved = move_tenant(from, to, &at_the_start, MoveOptions::default(), &steps).await.unwrap();
+    assert!(steps.taken().iter().filter(|step| **step == Step::Begin).count() > 1);
+    assert_eq!(moved.tenant.usage.unwrap().revision, at_the_start.usage.unwrap().revision + 2);
+}
+
+#[tokio::test]
 async fn the_new_cell_alone_suspends_and_resumes() {
     let (west, east) = &two_cells().await;
     west.filled("acme").await;
