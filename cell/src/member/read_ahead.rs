@@ -97,7 +97,8 @@ impl Readers {
                     shared.noting_disk_reads(|| (shared.read)(&command));
                 }
             };
-            tenure_tasks::spawn_thread("apply-ahead", read_all).ok()
+            let started = tenure_tasks::spawn_thread("apply-ahead", read_all);
+            started.inspect_err(|error| tracing::warn!(%error, "start a thread that reads ahead")).ok()
         };
 
         let threads = (0..READERS).filter_map(start_one).collect();

@@ -11,6 +11,7 @@ use super::steps::TenantScope;
 use crate::context::{now_seconds, set_condition};
 use crate::link::CellLink;
 use crate::planes::has_ready_pod_on;
+use crate::problem::Problem;
 
 const PLANE_STARTING: &str = "PlaneStarting";
 
@@ -55,8 +56,10 @@ pub(super) async fn declare(
 /// failure holds nothing up, because the next reconcile asks again.
 async fn is_up(scope: &TenantScope<'_>, store: &str) -> bool {
     for title in users(scope) {
-        if has_ready_pod_on(scope.operator, &title, store).await.unwrap_or(false) {
-            return true;
+        match has_ready_pod_on(scope.operator, &title, store).await {
+            Ok(true) => return true,
+            Ok(false) => {}
+            Err(Problem { message, .. }) => tracing::warn!(plane = title, message, "list a control plane's pods"),
         }
     }
     false
