@@ -114,8 +114,9 @@ SEED ?= $(shell date +%s)
 MIB ?= 3072
 STORM_DIR ?= $(CACHE)/storm
 STORM_RELEASED ?= $(CACHE)/released/$(LAST_RELEASE)
-storm: programs tools $(STORM_RELEASED)/tenured
-	GOGC=300 TENURE_STORM_SEED=$(SEED) TENURE_STORM_SECONDS=$$(($(MINUTES) * 60)) TENURE_STORM_MIB=$(MIB) \
+storm: build tools $(STORM_RELEASED)/tenured
+	GOGC=300 TENURED=$(abspath $(RELEASE))/tenured \
+	  TENURE_STORM_SEED=$(SEED) TENURE_STORM_SECONDS=$$(($(MINUTES) * 60)) TENURE_STORM_MIB=$(MIB) \
 	  TENURE_STORM_DIR=$(abspath $(STORM_DIR)) TENURE_STORM_RELEASED=$(abspath $(STORM_RELEASED)) \
 	  go test -C tests/etcd ./storm -count=1 -v -timeout 0 -run 'TestStorm$$'
 
