@@ -77,6 +77,23 @@ async fn an_upgrade_is_held_until_it_is_finalized() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_downgrade_names_a_tenant_that_an_older_tenurectl_would_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new("http", 1, dir.path(), &[]);
+    cluster.start_all();
+    let member = &cluster.members[0];
+    reaches(member, Rules::NEWEST).await;
+    for command in ["tenant create other", "tenant create acme", "tenant suspend acme"] {
+        tenurectl(member, command);
+    }
+    tenurectl(member, "tenant labels acme tenure.dev/fallen-back=2027-01-01T00:00:00Z");
+
+    let (_, said) = tenurectl(member, "cell downgrade");
+    assert!(said.contains("an etcd has taken over from \"acme\"") && !said.contains("\"other\""), "{said}");
+    assert!(said.contains("now restart the members"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lowered_version_needs_all_members_and_outlasts_them() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new("http", 3, dir.path(), &[HOLD]);

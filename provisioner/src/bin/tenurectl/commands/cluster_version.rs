@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::json;
-use tenure_admin_api::v1::ClusterVersionResponse;
+use tenure_admin_api::v1::{ClusterVersionResponse, Tenant};
 use tenure_provisioner::cells::{Cell, CellsError};
 use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
-use tenure_provisioner::fleet::hosted::stopped_because;
+use tenure_provisioner::fleet::hosted::{has_fallen_back, stopped_because};
 use tenure_provisioner::fleet::members::Members;
 use tenure_provisioner::fleet::{AdminRefusal, FailureKind, blockage};
 use tenure_provisioner::output::{Format, table};
@@ -76,16 +76,27 @@ async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::
     change(cell, &members, format, VersionCall::Downgrade(to)).await?;
     // The version is lowered, whether or not the cell answers once more.
     for tenant in members.tenants().await.unwrap_or_default() {
-        if let Some(cause) = stopped_because(&tenant) {
-            eprintln!(
-                "tenurectl: {:?} is stopped, because {cause}. Version 0.3.0 shows it only as suspended: bring it back \
-                 as in stopped-tenant.md",
-                tenant.name
-            );
-        }
+        warn_of_unknown_state(&tenant);
     }
     eprintln!("tenurectl: now restart the members with the older release, one at a time");
     Ok(())
+}
+
+/// Names a state of the tenant that an older release may not know.
+fn warn_of_unknown_state(tenant: &Tenant) {
+    let name = &tenant.name;
+    if has_fallen_back(tenant) {
+        eprintln!(
+            "tenurectl: warning: an etcd has taken over from {name:?}. Keep this tenurectl, because an older one \
+             would resume the tenant beside that etcd. An older operator removes the record of the fall-back, so tell \
+             your colleagues not to resume the tenant before it has come in again, as in way-back.md"
+        );
+    } else if let Some(cause) = stopped_because(tenant) {
+        eprintln!(
+            "tenurectl: {name:?} is stopped, because {cause}. The older release may show it only as suspended. After \
+             the restarts, bring it back as in stopped-tenant.md"
+        );
+    }
 }
 
 async fn change(cell: &Cell, members: &Members, format: Format, wanted: VersionCall) -> anyhow::Result<()> {

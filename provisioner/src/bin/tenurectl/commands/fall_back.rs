@@ -212,7 +212,7 @@ fn report(format: Format, fall_back: &FallBack<'_>, end: FallBackEnd) -> anyhow:
         FallBackEnd::HadTakenOver { inherited, gone_on_to: None } => {
             say(&format!(
                 "the etcd has taken over from {name:?} at the tenant's revision {inherited}, and serves. Next: give the \
-                 clients the etcd's address, and restart the controllers"
+                 clients the etcd's address, restart the controllers, and stop the mirror if it runs"
             ));
             return Ok(());
         }
