@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"strings"
 )
 
 func (s *storm) tenantJobs() []jobKind {
@@ -88,7 +89,8 @@ func (n *tenant) deletion() step {
 func (s *storm) move(random *rand.Rand) *job {
 	return s.jobOn(random, "move", []role{watched, old, young, kubernetes}, func(n *tenant) []step {
 		to := s.otherCell(n.cell)
-		steps := []step{s.ctl.step("tenant", "move", n.name, "--to-cell", to.name), do(func() { n.cell = to })}
+		move := n.obeyingOutrun(s.ctl.step("tenant", "move", n.name, "--to-cell", to.name))
+		steps := []step{move, do(func() { n.cell = to })}
 		if !n.hasOneWriter() {
 			return steps
 		}
@@ -100,6 +102,20 @@ func (s *storm) move(random *rand.Rand) *job {
 			return n.dial()
 		})
 	})
+}
+
+// obeyingOutrun lengthens the history until the move is done, if the move asks for that. A busy
+// tenant keeps only seconds of history, and a large one takes longer to copy.
+func (n *tenant) obeyingOutrun(move step) step {
+	return func(ctx context.Context) error {
+		err := move(ctx)
+		if err == nil {
+			n.keepsHistory.Store(false)
+		} else if strings.Contains(err.Error(), "its history is compacted faster than it is copied") {
+			n.keepsHistory.Store(true)
+		}
+		return err
+	}
 }
 
 // rotate also revokes the old certificate of a tenant with one writer, which must then come back.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -55,6 +56,9 @@ type tenant struct {
 
 	// load has the clients of a watched tenant in the present round.
 	load *load.Load
+
+	// keepsHistory suspends the compactions of the tenant's one writer.
+	keepsHistory atomic.Bool
 }
 
 func (s *storm) newTenant(name string, role role, c *cell) *tenant {

@@ -186,7 +186,7 @@ func (n *tenant) change(ctx context.Context, random *rand.Rand) error {
 	}
 
 	upTo := n.ledger.last() - keptRevisions
-	if upTo < max(n.compacted, n.ledger.first)+compactedAtOnce {
+	if n.keepsHistory.Load() || upTo < max(n.compacted, n.ledger.first)+compactedAtOnce {
 		return nil
 	}
 	n.compacted = upTo
