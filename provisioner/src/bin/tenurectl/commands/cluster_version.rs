@@ -75,8 +75,12 @@ async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::
 
     change(cell, &members, format, VersionCall::Downgrade(to)).await?;
     // The version is lowered, whether or not the cell answers once more.
-    for tenant in members.tenants().await.unwrap_or_default() {
-        warn_of_unknown_state(&tenant);
+    match members.tenants().await {
+        Ok(tenants) => tenants.iter().for_each(warn_of_unknown_state),
+        Err(error) => eprintln!(
+            "tenurectl: warning: cannot list the tenants: {error}. Keep this tenurectl, and let its check name any \
+             tenant that is stopped or has fallen back"
+        ),
     }
     eprintln!("tenurectl: now restart the members with the older release, one at a time");
     Ok(())
