@@ -26,6 +26,7 @@ mod pass;
 mod price;
 mod relocate;
 mod rewrite;
+mod shape;
 mod sweep;
 mod swept;
 mod throttle;
@@ -109,9 +110,6 @@ pub struct Backlog {
     /// True if a full disk may still get room back by itself.
     pub can_free: bool,
 }
-
-/// RocksDB's words for a change of options that is in force, although it is in no file.
-const UNSAVED_OPTIONS: &str = "Unable to persist options";
 
 /// Time that a cleared range's files wait for earlier views, and interval at which the views are
 /// checked.
@@ -526,12 +524,7 @@ impl Engine for RocksEngine {
         // A database is opened without blob files.
         if before.unwrap_or(false) != is_wanted {
             let option = [("enable_blob_files", if is_wanted { "true" } else { "false" })];
-            // A full disk cannot take the file of options, which nothing reads.
-            if let Err(error) = current.db.set_options_cf(current.handle(Family::Kv), &option)
-                && !error.as_ref().contains(UNSAVED_OPTIONS)
-            {
-                return Err(fault(error));
-            }
+            current.set_options(Family::Kv, &option)?;
         }
         *current.uses_blob_files.lock() = Some(is_wanted);
         self.collector.look();

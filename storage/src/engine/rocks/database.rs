@@ -17,6 +17,7 @@ use super::native::{self, FileManager};
 use super::newest::NewestVersions;
 use super::options::{RocksOptions, database_options, families};
 use super::rewrite::WriteGate;
+use super::shape::Shapes;
 use super::throttle::FILES_OF_BULK;
 use super::verify::find_blob_files;
 use crate::engine::batch::{Batch, Family};
@@ -30,6 +31,9 @@ const ROW_FRAME_BYTES: usize = 12;
 /// RocksDB's property with the sequence number of the oldest snapshot. 0 = there is none.
 const OLDEST_VIEW: &CStr = c"rocksdb.oldest-snapshot-sequence";
 
+/// RocksDB's words for a change of options that is in force, although it is in no file.
+const UNSAVED_OPTIONS: &str = "Unable to persist options";
+
 /// An open database. Views keep it when another database replaces it. Its files are removed when
 /// the last view is dropped.
 pub(super) struct Database {
@@ -40,6 +44,7 @@ pub(super) struct Database {
     pub(super) newest: NewestVersions,
     /// `None` until the cluster version is known. Until then no blob file is made or emptied.
     pub(super) uses_blob_files: Mutex<Option<bool>>,
+    pub(super) shapes: Mutex<Shapes>,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
     pub(super) files: Files,
 }
@@ -62,12 +67,22 @@ impl Database {
             admission: Admission::default(),
             newest: NewestVersions::new(newest_bytes),
             uses_blob_files: Mutex::new(None),
+            shapes: Mutex::new(Shapes::usual(options.write_buffer_bytes)),
             files,
         })
     }
 
     pub(super) fn uses_blob_files(&self) -> Option<bool> {
         *self.uses_blob_files.lock()
+    }
+
+    /// Changes options of a family until the database is closed.
+    pub(super) fn set_options(&self, family: Family, options: &[(&str, &str)]) -> Result<(), Fault> {
+        match self.db.set_options_cf(self.handle(family), options) {
+            // A full disk cannot take the file of options, which nothing reads.
+            Err(error) if error.as_ref().contains(UNSAVED_OPTIONS) => Ok(()),
+            result => result.map_err(fault),
+        }
     }
 
     /// Returns the batch in RocksDB's form.

@@ -70,6 +70,10 @@ impl Levels {
         &self.0
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.iter().map(|table| table.bytes).sum()
+    }
+
     pub(super) fn at(&self, level: u8) -> &[Table] {
         let start = self.0.partition_point(|table| table.level < level);
         let end = self.0.partition_point(|table| table.level <= level);
@@ -83,8 +87,7 @@ impl Levels {
 
     /// Returns the steps for a family whose tables have at least this size.
     pub(super) fn planner(&self, table_bytes_min: u64) -> Planner<'_> {
-        let family_bytes: u64 = self.0.iter().map(|table| table.bytes).sum();
-        Planner { levels: self, table_bytes: table_bytes_min.max(family_bytes / TABLES_OF_LARGE_FAMILY) }
+        Planner { levels: self, table_bytes: table_bytes_min.max(self.bytes() / TABLES_OF_LARGE_FAMILY) }
     }
 }
 

@@ -8,6 +8,7 @@ use rocksdb::{
 };
 
 use super::native;
+use super::shape::Shape;
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::{Family, LARGE_VALUE_BYTES};
 
@@ -34,10 +35,8 @@ const MEMTABLE_FILTER_SHARE: f64 = 0.02;
 #[doc(hidden)]
 pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
 
-/// Such an engine's write buffers, its upper level, and the factor of each further level.
+/// Such an engine's write buffers.
 const SMALL_WRITE_BUFFER_BYTES: usize = 4 << 20;
-const SMALL_LEVEL_BYTES: u64 = 128 << 10;
-const SMALL_LEVEL_FACTOR: f64 = 3.0;
 
 /// Memory and threads of one engine.
 #[derive(Clone, Debug)]
@@ -172,10 +171,12 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     cf.set_level_compaction_dynamic_level_bytes(true);
     cf.set_target_file_size_base(table_bytes(family, write_buffer_bytes));
 
+    let shape = Shape::usual(family, write_buffer_bytes);
+    cf.set_max_bytes_for_level_base(shape.upper_level_bytes);
+    cf.set_max_bytes_for_level_multiplier(shape.level_factor.into());
+    cf.set_target_file_size_multiplier(shape.table_factor.into());
+
     if family == Family::Kv {
-        // A file of the last level keeps the tombstones that are newer than a view, and is written
-        // again when that view ends. So files are small in a small database.
-        cf.set_target_file_size_multiplier(3);
         // A get asks only for a version that exists, so the last level needs no filter.
         cf.set_optimize_filters_for_hits(true);
 
@@ -184,11 +185,6 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
         cf.set_blob_file_size(BLOB_FILE_BYTES);
         cf.set_blob_compression_type(DBCompressionType::Lz4);
         cf.set_blob_cache(cache);
-    } else {
-        // A flush brings few rows to these families, and a file of 64 MiB has millions. A
-        // compaction of level 0 rewrites each file that it touches in the level below. So the files
-        // and that level are small.
-        cf.set_max_bytes_for_level_base(write_buffer_bytes as u64 / 4);
     }
 
     // A reclaim looks up old rows of this family, and fills the memory with their tombstones. Each
@@ -196,11 +192,6 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     if family == Family::Rev {
         cf.set_memtable_whole_key_filtering(true);
         cf.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
-    }
-
-    if SMALL_LEVELS.load(Ordering::Relaxed) {
-        cf.set_max_bytes_for_level_base(SMALL_LEVEL_BYTES);
-        cf.set_max_bytes_for_level_multiplier(SMALL_LEVEL_FACTOR);
     }
     cf
 }

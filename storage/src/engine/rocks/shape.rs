@@ -1,0 +1,159 @@
+//! Fits the levels of each family to what its flushes bring (docs/design/storage.md, "Levels").
+//!
+//! A flush of large values brings only a few thousand rows to the tables. RocksDB would keep a
+//! single level, and rewrite all of that level for every few flushes. The work for a row would then
+//! grow with the family. So a family with small flushes gets more levels, which lie closer together.
+
+use std::sync::atomic::Ordering;
+
+use super::database::Database;
+use super::levels::Levels;
+use super::options::SMALL_LEVELS;
+use crate::engine::batch::Family;
+use crate::error::Fault;
+
+/// The last flushes, which decide together. One alone may be small because it was early.
+const DECIDING_FLUSHES: usize = 3;
+
+/// The sizes of a family's levels and tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Shape {
+    /// The size of the level below level 0 at most.
+    pub(super) upper_level_bytes: u64,
+    /// By how much each further level is larger.
+    pub(super) level_factor: u8,
+    /// By how much the tables of each further level are larger.
+    pub(super) table_factor: u8,
+}
+
+impl Shape {
+    /// Returns the shape with which a family is opened.
+    pub(super) fn usual(family: Family, write_buffer_bytes: usize) -> Self {
+        let write_buffer_bytes = write_buffer_bytes as u64;
+        let shape = if family == Family::Kv {
+            // A file of the last level keeps the tombstones that are newer than a view, and is
+            // written again when that view ends. So files are small in a small database.
+            Shape { upper_level_bytes: 256 << 20, level_factor: 10, table_factor: 3 }
+        } else {
+            // A flush brings few rows to these families, and a file of 64 MiB has millions. A
+            // compaction of level 0 rewrites each file that it touches in the level below. So the
+            // files and that level are small.
+            Shape { upper_level_bytes: write_buffer_bytes / 4, level_factor: 10, table_factor: 1 }
+        };
+
+        let is_small = SMALL_LEVELS.load(Ordering::Relaxed);
+        if is_small { Shape { upper_level_bytes: 128 << 10, level_factor: 3, ..shape } } else { shape }
+    }
+
+    /// Returns the shape for these tables. `None`: level 0 has too few of them to tell.
+    fn fitting(family: Family, levels: &Levels, write_buffer_bytes: usize) -> Option<Self> {
+        let usual = Shape::usual(family, write_buffer_bytes);
+        let write_buffer_bytes = write_buffer_bytes as u64;
+        let upper_level_bytes = usual.upper_level_bytes.min(write_buffer_bytes / 16);
+        let fine = Shape { upper_level_bytes, level_factor: usual.level_factor.min(4), table_factor: 1 };
+
+        let flushed = levels.at(0).get(..DECIDING_FLUSHES)?;
+        let are_flushes_small = flushed.iter().all(|table| table.bytes < write_buffer_bytes / 256);
+
+        // A smaller family has one level in either shape. In a larger one the upper levels would
+        // keep too many dead rows, and the return to the usual shape would be much work.
+        let has_size = (upper_level_bytes..4 * write_buffer_bytes).contains(&levels.bytes());
+        Some(if are_flushes_small && has_size { fine } else { usual })
+    }
+}
+
+/// What the families of one database were last fitted to.
+pub(super) struct Shapes {
+    in_force: [Shape; Family::ALL.len()],
+    table_bytes: u64,
+}
+
+impl Shapes {
+    pub(super) fn usual(write_buffer_bytes: usize) -> Self {
+        Shapes { in_force: Family::ALL.map(|family| Shape::usual(family, write_buffer_bytes)), table_bytes: 0 }
+    }
+}
+
+/// Gives each family the shape that fits it now.
+pub(super) fn fit_levels(database: &Database, write_buffer_bytes: usize) -> Result<(), Fault> {
+    // Describing all files takes RocksDB's lock for a while.
+    let mut shapes = database.shapes.lock();
+    let table_bytes = database.table_bytes();
+    if table_bytes == shapes.table_bytes {
+        return Ok(());
+    }
+
+    for (family, in_force) in Family::ALL.into_iter().zip(&mut shapes.in_force) {
+        let fitting = Shape::fitting(family, &database.levels(family), write_buffer_bytes);
+        let Some(shape) = fitting.filter(|shape| shape != in_force) else { continue };
+
+        let options = [
+            ("max_bytes_for_level_base", &*shape.upper_level_bytes.to_string()),
+            ("max_bytes_for_level_multiplier", &*shape.level_factor.to_string()),
+            ("target_file_size_multiplier", &*shape.table_factor.to_string()),
+        ];
+        database.set_options(family, &options)?;
+        *in_force = shape;
+    }
+
+    shapes.table_bytes = table_bytes;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::incompressible;
+    use super::super::{RocksEngine, RocksOptions};
+    use crate::engine::batch::Batch;
+    use crate::engine::interface::Engine;
+
+    use super::*;
+
+    const WRITE_BUFFER_BYTES: usize = 4 << 20;
+
+    /// Flushes rows with scattered keys, and waits for the compactions that follow.
+    fn flush_rows(engine: &RocksEngine, numbers: std::ops::Range<u32>) {
+        let mut batch = Batch::default();
+        for number in numbers {
+            let key = number.wrapping_mul(0x9e37_79b9).to_be_bytes().to_vec();
+            batch.put(Family::Kv, key, incompressible(number, 100));
+        }
+        engine.write(&batch).and_then(|()| engine.flush()).unwrap();
+
+        let database = engine.current();
+        fit_levels(&database, WRITE_BUFFER_BYTES).unwrap();
+        while database.of_kv(c"rocksdb.compaction-pending") > 0 || database.has_running_jobs() {
+            std::thread::yield_now();
+        }
+    }
+
+    /// Returns RocksDB's count of how often each flushed byte was written.
+    fn write_amplification(engine: &RocksEngine) -> f64 {
+        let database = engine.current();
+        let name = "rocksdb.cfstats-no-file-histogram";
+        let stats = database.db.property_value_cf(database.handle(Family::Kv), name).unwrap().unwrap();
+        let row = |first: &str| stats.lines().find(|line| line.trim_start().starts_with(first)).unwrap();
+        let column = row("Level").split_whitespace().position(|name| name == "W-Amp").unwrap();
+        // The column of the size has a number and a unit.
+        row("Sum").split_whitespace().nth(column + 1).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn small_flushes_get_more_levels_until_large_ones_come() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = RocksOptions { write_buffer_bytes: WRITE_BUFFER_BYTES, ..RocksOptions::default() };
+        let engine = RocksEngine::open(dir.path(), &options).unwrap();
+
+        for flush in 0..400 {
+            flush_rows(&engine, flush * 50..(flush + 1) * 50);
+        }
+        let writes_of_a_row = write_amplification(&engine);
+        assert!(writes_of_a_row < 9.0, "{writes_of_a_row}");
+
+        for flush in 20..30 {
+            flush_rows(&engine, flush * 1_000..(flush + 1) * 1_000);
+        }
+        let levels = engine.current().levels(Family::Kv);
+        assert!(levels.all().iter().all(|table| table.level == 0 || table.level == 6), "{:?}", levels.all());
+    }
+}
