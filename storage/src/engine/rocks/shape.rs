@@ -1,19 +1,28 @@
 //! Fits the levels of each family to what its flushes bring (docs/design/storage.md, "Levels").
 //!
-//! A flush of large values brings only a few thousand rows to the tables. RocksDB would keep a
-//! single level, and rewrite all of that level for every few flushes. The work for a row would then
-//! grow with the family. So a family with small flushes gets more levels, which lie closer together.
+//! A flush of large values brings only a few thousand rows to the tables. RocksDB would merge
+//! those into a level that is many times their size, so the work for a row would grow with the
+//! family. Therefore a family with small flushes gets more levels, which lie closer together.
 
 use std::sync::atomic::Ordering;
 
 use super::database::Database;
-use super::levels::Levels;
 use super::options::SMALL_LEVELS;
 use crate::engine::batch::Family;
 use crate::error::Fault;
 
 /// The last flushes, which decide together. One alone may be small because it was early.
 const DECIDING_FLUSHES: usize = 3;
+
+/// A flush is small if its family has more than so many times its size.
+const SMALL_FLUSHES_IN_FAMILY: u64 = 128;
+
+/// A flush is large if its family has less than so many times its size. The return to the usual
+/// shape rewrites the family, so this number bounds what a change back and forth costs.
+const LARGE_FLUSHES_IN_FAMILY: u64 = 32;
+
+/// A larger family keeps the usual shape, because its upper levels would keep too many dead rows.
+const FINE_FAMILY_BYTES_MAX: u64 = 256 << 20;
 
 /// The sizes of a family's levels and tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,20 +54,25 @@ impl Shape {
         if is_small { Shape { upper_level_bytes: 128 << 10, level_factor: 3, ..shape } } else { shape }
     }
 
-    /// Returns the shape for these tables. `None`: level 0 has too few of them to tell.
-    fn fitting(family: Family, levels: &Levels, write_buffer_bytes: usize) -> Option<Self> {
+    /// Returns the shape for small flushes.
+    fn fine(family: Family, write_buffer_bytes: usize) -> Self {
         let usual = Shape::usual(family, write_buffer_bytes);
-        let write_buffer_bytes = write_buffer_bytes as u64;
-        let upper_level_bytes = usual.upper_level_bytes.min(write_buffer_bytes / 16);
-        let fine = Shape { upper_level_bytes, level_factor: usual.level_factor.min(4), table_factor: 1 };
+        let upper_level_bytes = usual.upper_level_bytes.min(write_buffer_bytes as u64 / 16);
+        Shape { upper_level_bytes, level_factor: usual.level_factor.min(4), table_factor: 1 }
+    }
 
-        let flushed = levels.at(0).get(..DECIDING_FLUSHES)?;
-        let are_flushes_small = flushed.iter().all(|table| table.bytes < write_buffer_bytes / 256);
+    /// Returns the shape for a family of this size. `flushed_bytes` has the sizes of its newest
+    /// tables in level 0. `None`: the family keeps its shape.
+    fn fitting(family: Family, family_bytes: u64, flushed_bytes: &[u64], write_buffer_bytes: usize) -> Option<Self> {
+        let fine = Shape::fine(family, write_buffer_bytes);
+        let has_size = (fine.upper_level_bytes..FINE_FAMILY_BYTES_MAX).contains(&family_bytes);
+        let largest_bytes = flushed_bytes.iter().copied().max().unwrap_or(0);
+        if !has_size || largest_bytes > family_bytes / LARGE_FLUSHES_IN_FAMILY {
+            return Some(Shape::usual(family, write_buffer_bytes));
+        }
 
-        // A smaller family has one level in either shape. In a larger one the upper levels would
-        // keep too many dead rows, and the return to the usual shape would be much work.
-        let has_size = (upper_level_bytes..4 * write_buffer_bytes).contains(&levels.bytes());
-        Some(if are_flushes_small && has_size { fine } else { usual })
+        let are_small = largest_bytes < family_bytes / SMALL_FLUSHES_IN_FAMILY;
+        (are_small && flushed_bytes.len() == DECIDING_FLUSHES).then_some(fine)
     }
 }
 
@@ -84,7 +98,9 @@ pub(super) fn fit_levels(database: &Database, write_buffer_bytes: usize) -> Resu
     }
 
     for (family, in_force) in Family::ALL.into_iter().zip(&mut shapes.in_force) {
-        let fitting = Shape::fitting(family, &database.levels(family), write_buffer_bytes);
+        let levels = database.levels(family);
+        let flushed_bytes: Vec<u64> = levels.at(0).iter().take(DECIDING_FLUSHES).map(|table| table.bytes).collect();
+        let fitting = Shape::fitting(family, levels.bytes(), &flushed_bytes, write_buffer_bytes);
         let Some(shape) = fitting.filter(|shape| shape != in_force) else { continue };
 
         let options = [
@@ -139,6 +155,19 @@ mod tests {
     }
 
     #[test]
+    fn one_large_flush_ends_the_fine_shape_and_a_middling_one_changes_nothing() {
+        let usual = Some(Shape::usual(Family::Kv, WRITE_BUFFER_BYTES));
+        let fine = Some(Shape::fine(Family::Kv, WRITE_BUFFER_BYTES));
+        let fitting = |mib: u64, flushed: &[u64]| Shape::fitting(Family::Kv, mib << 20, flushed, WRITE_BUFFER_BYTES);
+
+        assert_eq!(fitting(200, &[45_000; 3]), fine);
+        assert_eq!(fitting(200, &[45_000; 2]), None);
+        assert_eq!(fitting(200, &[2_000_000, 45_000, 45_000]), None);
+        assert_eq!(fitting(200, &[12_000_000]), usual);
+        assert_eq!(fitting(300, &[]), usual);
+    }
+
+    #[test]
     fn small_flushes_get_more_levels_until_large_ones_come() {
         let dir = tempfile::tempdir().unwrap();
         let options = RocksOptions { write_buffer_bytes: WRITE_BUFFER_BYTES, ..RocksOptions::default() };
@@ -148,7 +177,8 @@ mod tests {
             flush_rows(&engine, flush * 50..(flush + 1) * 50);
         }
         let writes_of_a_row = write_amplification(&engine);
-        assert!(writes_of_a_row < 9.0, "{writes_of_a_row}");
+        // The usual shape writes a row 14 times.
+        assert!(writes_of_a_row < 11.0, "{writes_of_a_row}");
 
         for flush in 20..30 {
             flush_rows(&engine, flush * 1_000..(flush + 1) * 1_000);
