@@ -98,21 +98,23 @@ pub async fn move_tenant(
 /// Says how a tenant gets a history that lasts for its move.
 fn outrun(tenant: &api::Tenant) -> TransferError {
     let keep = "lengthen --etcd-compaction-interval of its kube-apiservers, or its label tenure.dev/history-seconds";
-    TransferError::Outrun(match limit_of(tenant) {
+    TransferError::Outrun(match near_limit(tenant) {
         Some(limit) => {
             let name = &tenant.name;
             let raised = limit.saturating_mul(2);
             format!(
                 "make room for history with tenurectl tenant limits {name} --stored-bytes {raised}, and move it again; \
-                 if it is far below its limit, {keep}"
+                 if that is not enough, {keep}"
             )
         }
         None => format!("{keep}, and move it again"),
     })
 }
 
-fn limit_of(tenant: &api::Tenant) -> Option<u64> {
-    tenant.effective_limits?.stored_bytes.filter(|limit| *limit > 0)
+/// Returns the limit of a tenant that is so full that its cell may drop history early.
+fn near_limit(tenant: &api::Tenant) -> Option<u64> {
+    let limit = tenant.effective_limits?.stored_bytes.filter(|limit| *limit > 0)?;
+    (tenant.usage.as_ref()?.stored_bytes > limit / 2).then_some(limit)
 }
 
 async fn attempt(
@@ -189,7 +191,7 @@ async fn catch_up(
 ) -> Result<LiveHistory, TransferError> {
     let tenant = retry!(from, from.tenant(name).await)?.unwrap_or_default();
     let usage = tenant.usage.clone().unwrap_or_default();
-    let has_little_room = limit_of(&tenant).is_some_and(|limit| usage.stored_bytes > limit / 2);
+    let has_little_room = near_limit(&tenant).is_some();
 
     let mut history = LiveHistory::new(from, name);
     if has_little_room {
@@ -303,4 +305,24 @@ pub async fn complete(
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_nearly_full_tenant_is_told_to_raise_its_limit() {
+        let advice_at = |stored_bytes| {
+            let tenant = api::Tenant {
+                name: "acme".to_string(),
+                usage: Some(api::Usage { stored_bytes, ..Default::default() }),
+                effective_limits: Some(api::Limits { stored_bytes: Some(1_000), ..Default::default() }),
+                ..Default::default()
+            };
+            outrun(&tenant).to_string()
+        };
+        assert!(advice_at(700).contains("tenurectl tenant limits acme --stored-bytes 2000"));
+        assert!(!advice_at(200).contains("--stored-bytes"));
+    }
 }

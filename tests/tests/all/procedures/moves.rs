@@ -450,7 +450,7 @@ async fn a_move_that_compactions_outrun_names_the_remedy() {
     let (west, east) = &two_cells().await;
     let compacts = Compacts(west.filled("acme").await);
     let error = moved(west, "west", east, "acme", &compacts).await.unwrap_err().to_string();
-    assert!(error.contains("tenurectl tenant limits acme --stored-bytes 4294967296"), "{error}");
+    assert!(error.contains("copied: lengthen --etcd-compaction-interval"), "{error}");
     compacts.0.put("still", "served").await.unwrap();
     assert_eq!(east.unfinished().await.first(), None);
 }
