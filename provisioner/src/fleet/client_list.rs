@@ -10,6 +10,7 @@ use tenure_admin_api::v1::known_client::Risk;
 use super::cell::Reached;
 use super::error::CellsError;
 use super::features::empty_if_unknown;
+use super::hosted::has_fallen_back;
 use super::members::{Members, connections};
 use super::retry::call;
 use crate::output::moment;
@@ -169,9 +170,10 @@ impl ClientList {
     }
 
     /// Returns whether a tenant should have a connection, and has none. `tenant` has the
-    /// connections of all members.
+    /// connections of all members. After a fall-back its clients belong to the etcd.
     pub fn has_lost_clients(&self, tenant: &api::Tenant) -> bool {
-        connections(tenant) == 0 && self.tenants.get(&tenant.name).is_some_and(|of| of.expects_clients)
+        let expects_clients = self.tenants.get(&tenant.name).is_some_and(|of| of.expects_clients);
+        expects_clients && connections(tenant) == 0 && !has_fallen_back(tenant)
     }
 
     pub fn clients_of(&self, tenant: &str) -> &[SeenClient] {
@@ -201,5 +203,21 @@ pub fn some_of(items: &[impl ToString]) -> String {
     match items.len().saturating_sub(NAMED_MAX) {
         0 => first,
         more => format!("{first}; and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_that_has_fallen_back_misses_no_clients() {
+        let known = api::TenantClients { expects_clients: true, ..Default::default() };
+        let client_list = ClientList { tenants: [("acme".to_string(), known)].into(), ..ClientList::default() };
+        let mut tenant = api::Tenant { name: "acme".to_string(), ..Default::default() };
+        assert!(client_list.has_lost_clients(&tenant));
+
+        tenant.labels.insert(tenure_admin_api::FALLEN_BACK_LABEL.to_string(), String::new());
+        assert!(!client_list.has_lost_clients(&tenant));
     }
 }

@@ -440,7 +440,11 @@ impl CellReport {
         if has_fallen_back(tenant) {
             let is_open = tenant.state() != api::State::Suspended;
             let what = if is_open {
-                format!("{name:?} serves, although an etcd has taken over from it: see way-back.md")
+                format!(
+                    "{name:?} serves, although an etcd has taken over from it: if its clients use that etcd, run {}, \
+                     and see way-back.md",
+                    self.command(&format!("tenant suspend {name}"))
+                )
             } else {
                 format!("{name:?} has fallen back to an etcd: come in again as in way-back.md, or delete the tenant")
             };
