@@ -229,7 +229,7 @@ fn the_collector_takes_over_a_compaction_that_is_too_large() {
 fn a_purge_relieves_a_crowded_level_0_before_it_flushes() {
     let dir = tempfile::tempdir().unwrap();
     let engine = old_engine(dir.path());
-    set_kv(&engine, &[("level0_file_num_compaction_trigger", "1000"), ("level0_slowdown_writes_trigger", "1000")]);
+    set_kv(&engine, &[("disable_auto_compactions", "true")]);
     for number in 0..20 {
         put(&engine, key(0, number), 1_000);
         engine.flush().unwrap();
