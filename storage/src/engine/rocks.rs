@@ -51,11 +51,12 @@ use self::database::{Database, fault, handle_in, is_shutdown};
 use self::deaths::Dead;
 use self::directory::{ACTIVE, NAME_PREFIX, active_name, remove_others};
 pub(crate) use self::newest::NewestVersion;
+pub use self::options::RocksOptions;
 use self::options::database_options;
-pub use self::options::{RocksOptions, SMALL_LEVELS};
 use self::pacing::Pacer;
 use self::pass::Pass;
 pub use self::pass::{Pace, PurgeError};
+pub use self::shape::SMALL_LEVELS;
 use self::sweep::Sweeper;
 use self::throttle::Throttle;
 use self::upkeep::Upkeep;
@@ -695,6 +696,8 @@ impl RocksLog {
 
 #[cfg(test)]
 mod blob_tests;
+#[cfg(test)]
+mod shape_tests;
 #[cfg(test)]
 mod sweep_tests;
 #[cfg(test)]

@@ -21,7 +21,6 @@ use super::merge::{horizon, merge_all, merge_files};
 use super::pass::{Pace, Pass, PurgeError};
 use super::price::{Wanted, cost_of_tables};
 use super::relocate::relocate;
-use super::shape::fit_levels;
 use super::upkeep::Upkeep;
 use crate::engine::batch::Family;
 use crate::engine::worker::Worker;
@@ -112,7 +111,7 @@ impl Looks {
         let database = upkeep.current();
         upkeep.admit_compactions();
         upkeep.deaths.lock().release_kept(|sequence| database.has_view_before(sequence).unwrap_or(true));
-        fit_levels(&database, upkeep.write_buffer_bytes)?;
+        database.fit_levels(upkeep.write_buffer_bytes)?;
 
         let failures = database.failed_jobs();
         if failures != self.cleaned_at_failures && upkeep.remove_unfinished()? {

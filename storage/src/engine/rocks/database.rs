@@ -17,7 +17,7 @@ use super::native::{self, FileManager};
 use super::newest::NewestVersions;
 use super::options::{RocksOptions, database_options, families};
 use super::rewrite::WriteGate;
-use super::shape::Shapes;
+use super::shape::{DECIDING_FLUSHES, Shape, Shapes};
 use super::throttle::FILES_OF_BULK;
 use super::verify::find_blob_files;
 use crate::engine::batch::{Batch, Family};
@@ -44,7 +44,7 @@ pub(super) struct Database {
     pub(super) newest: NewestVersions,
     /// `None` until the cluster version is known. Until then no blob file is made or emptied.
     pub(super) uses_blob_files: Mutex<Option<bool>>,
-    pub(super) shapes: Mutex<Shapes>,
+    shapes: Mutex<Shapes>,
     // After `db` in this order, so that RocksDB closes the files before they are removed.
     pub(super) files: Files,
 }
@@ -83,6 +83,34 @@ impl Database {
             Err(error) if error.as_ref().contains(UNSAVED_OPTIONS) => Ok(()),
             result => result.map_err(fault),
         }
+    }
+
+    /// Gives each family the shape that fits it now.
+    pub(super) fn fit_levels(&self, write_buffer_bytes: usize) -> Result<(), Fault> {
+        // Describing all files takes RocksDB's lock for a while.
+        let mut shapes = self.shapes.lock();
+        let table_bytes = self.table_bytes();
+        if table_bytes == shapes.table_bytes {
+            return Ok(());
+        }
+
+        for (family, in_force) in Family::ALL.into_iter().zip(&mut shapes.in_force) {
+            let levels = self.levels(family);
+            let flushed_bytes: Vec<u64> = levels.at(0).iter().take(DECIDING_FLUSHES).map(|table| table.bytes).collect();
+            let fitting = Shape::fitting(family, levels.bytes(), &flushed_bytes, write_buffer_bytes);
+            let Some(shape) = fitting.filter(|shape| shape != in_force) else { continue };
+
+            let options = [
+                ("max_bytes_for_level_base", &*shape.upper_level_bytes.to_string()),
+                ("max_bytes_for_level_multiplier", &*shape.level_factor.to_string()),
+                ("target_file_size_multiplier", &*shape.table_factor.to_string()),
+            ];
+            self.set_options(family, &options)?;
+            *in_force = shape;
+        }
+
+        shapes.table_bytes = table_bytes;
+        Ok(())
     }
 
     /// Returns the batch in RocksDB's form.

@@ -1,6 +1,6 @@
 //! The settings of RocksDB: those that a caller chooses, and those that follow from them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor,
@@ -8,7 +8,7 @@ use rocksdb::{
 };
 
 use super::native;
-use super::shape::Shape;
+use super::shape::{SMALL_LEVELS, Shape};
 use super::throttle::{FILES_DELAYED, FILES_STOPPED};
 use crate::engine::batch::{Family, LARGE_VALUE_BYTES};
 
@@ -31,11 +31,7 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Part of a memtable that its filter takes. That gives a tombstone about ten bits.
 const MEMTABLE_FILTER_SHARE: f64 = 0.02;
 
-/// Internal. For tests: engines that are opened from then on reach several levels with some MB.
-#[doc(hidden)]
-pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
-
-/// Such an engine's write buffers.
+/// The write buffers of an engine with [`SMALL_LEVELS`].
 const SMALL_WRITE_BUFFER_BYTES: usize = 4 << 20;
 
 /// Memory and threads of one engine.

@@ -1,18 +1,19 @@
-//! Fits the levels of each family to what its flushes bring (docs/design/storage.md, "Levels").
+//! The levels that fit a family, by what its flushes bring (docs/design/storage.md, "Levels").
 //!
 //! A flush of large values brings only a few thousand rows to the tables. RocksDB would merge
 //! those into a level that is many times their size, so the work for a row would grow with the
 //! family. Therefore a family with small flushes gets more levels, which lie closer together.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::database::Database;
-use super::options::SMALL_LEVELS;
 use crate::engine::batch::Family;
-use crate::error::Fault;
+
+/// Internal. For tests: engines that are opened from then on reach several levels with some MB.
+#[doc(hidden)]
+pub static SMALL_LEVELS: AtomicBool = AtomicBool::new(false);
 
 /// The last flushes, which decide together. One alone may be small because it was early.
-const DECIDING_FLUSHES: usize = 3;
+pub(super) const DECIDING_FLUSHES: usize = 3;
 
 /// A flush is small if its family has more than so many times its size.
 const SMALL_FLUSHES_IN_FAMILY: u64 = 128;
@@ -63,7 +64,12 @@ impl Shape {
 
     /// Returns the shape for a family of this size. `flushed_bytes` has the sizes of its newest
     /// tables in level 0. `None`: the family keeps its shape.
-    fn fitting(family: Family, family_bytes: u64, flushed_bytes: &[u64], write_buffer_bytes: usize) -> Option<Self> {
+    pub(super) fn fitting(
+        family: Family,
+        family_bytes: u64,
+        flushed_bytes: &[u64],
+        write_buffer_bytes: usize,
+    ) -> Option<Self> {
         let fine = Shape::fine(family, write_buffer_bytes);
         let has_size = (fine.upper_level_bytes..FINE_FAMILY_BYTES_MAX).contains(&family_bytes);
         let largest_bytes = flushed_bytes.iter().copied().max().unwrap_or(0);
@@ -78,8 +84,8 @@ impl Shape {
 
 /// What the families of one database were last fitted to.
 pub(super) struct Shapes {
-    in_force: [Shape; Family::ALL.len()],
-    table_bytes: u64,
+    pub(super) in_force: [Shape; Family::ALL.len()],
+    pub(super) table_bytes: u64,
 }
 
 impl Shapes {
@@ -88,71 +94,11 @@ impl Shapes {
     }
 }
 
-/// Gives each family the shape that fits it now.
-pub(super) fn fit_levels(database: &Database, write_buffer_bytes: usize) -> Result<(), Fault> {
-    // Describing all files takes RocksDB's lock for a while.
-    let mut shapes = database.shapes.lock();
-    let table_bytes = database.table_bytes();
-    if table_bytes == shapes.table_bytes {
-        return Ok(());
-    }
-
-    for (family, in_force) in Family::ALL.into_iter().zip(&mut shapes.in_force) {
-        let levels = database.levels(family);
-        let flushed_bytes: Vec<u64> = levels.at(0).iter().take(DECIDING_FLUSHES).map(|table| table.bytes).collect();
-        let fitting = Shape::fitting(family, levels.bytes(), &flushed_bytes, write_buffer_bytes);
-        let Some(shape) = fitting.filter(|shape| shape != in_force) else { continue };
-
-        let options = [
-            ("max_bytes_for_level_base", &*shape.upper_level_bytes.to_string()),
-            ("max_bytes_for_level_multiplier", &*shape.level_factor.to_string()),
-            ("target_file_size_multiplier", &*shape.table_factor.to_string()),
-        ];
-        database.set_options(family, &options)?;
-        *in_force = shape;
-    }
-
-    shapes.table_bytes = table_bytes;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::tests::incompressible;
-    use super::super::{RocksEngine, RocksOptions};
-    use crate::engine::batch::Batch;
-    use crate::engine::interface::Engine;
-
     use super::*;
 
-    const WRITE_BUFFER_BYTES: usize = 4 << 20;
-
-    /// Flushes rows with scattered keys, and waits for the compactions that follow.
-    fn flush_rows(engine: &RocksEngine, numbers: std::ops::Range<u32>) {
-        let mut batch = Batch::default();
-        for number in numbers {
-            let key = number.wrapping_mul(0x9e37_79b9).to_be_bytes().to_vec();
-            batch.put(Family::Kv, key, incompressible(number, 100));
-        }
-        engine.write(&batch).and_then(|()| engine.flush()).unwrap();
-
-        let database = engine.current();
-        fit_levels(&database, WRITE_BUFFER_BYTES).unwrap();
-        while database.of_kv(c"rocksdb.compaction-pending") > 0 || database.has_running_jobs() {
-            std::thread::yield_now();
-        }
-    }
-
-    /// Returns RocksDB's count of how often each flushed byte was written.
-    fn write_amplification(engine: &RocksEngine) -> f64 {
-        let database = engine.current();
-        let name = "rocksdb.cfstats-no-file-histogram";
-        let stats = database.db.property_value_cf(database.handle(Family::Kv), name).unwrap().unwrap();
-        let row = |first: &str| stats.lines().find(|line| line.trim_start().starts_with(first)).unwrap();
-        let column = row("Level").split_whitespace().position(|name| name == "W-Amp").unwrap();
-        // The column of the size has a number and a unit.
-        row("Sum").split_whitespace().nth(column + 1).unwrap().parse().unwrap()
-    }
+    const WRITE_BUFFER_BYTES: usize = 64 << 20;
 
     #[test]
     fn one_large_flush_ends_the_fine_shape_and_a_middling_one_changes_nothing() {
@@ -165,25 +111,5 @@ mod tests {
         assert_eq!(fitting(200, &[2_000_000, 45_000, 45_000]), None);
         assert_eq!(fitting(200, &[12_000_000]), usual);
         assert_eq!(fitting(300, &[]), usual);
-    }
-
-    #[test]
-    fn small_flushes_get_more_levels_until_large_ones_come() {
-        let dir = tempfile::tempdir().unwrap();
-        let options = RocksOptions { write_buffer_bytes: WRITE_BUFFER_BYTES, ..RocksOptions::default() };
-        let engine = RocksEngine::open(dir.path(), &options).unwrap();
-
-        for flush in 0..400 {
-            flush_rows(&engine, flush * 50..(flush + 1) * 50);
-        }
-        let writes_of_a_row = write_amplification(&engine);
-        // The usual shape writes a row 14 times.
-        assert!(writes_of_a_row < 11.0, "{writes_of_a_row}");
-
-        for flush in 20..30 {
-            flush_rows(&engine, flush * 1_000..(flush + 1) * 1_000);
-        }
-        let levels = engine.current().levels(Family::Kv);
-        assert!(levels.all().iter().all(|table| table.level == 0 || table.level == 6), "{:?}", levels.all());
     }
 }
