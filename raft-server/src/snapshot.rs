@@ -27,6 +27,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -107,6 +108,10 @@ pub struct OutgoingSnapshot {
     /// When a member last fetched bytes of a file.
     pub(crate) read_at: Mutex<Option<Instant>>,
 }
+
+// The released type has this trait, which the lock would take away. A panic cannot leave the time
+// half written.
+impl RefUnwindSafe for OutgoingSnapshot {}
 
 /// Returns the size of the files in a directory, as far as they can be read.
 pub(crate) fn bytes_in(dir: &Path) -> u64 {
