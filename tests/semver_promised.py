@@ -1,7 +1,7 @@
 """Filters rustdoc's JSON, so that cargo-semver-checks sees what a release promises.
 
 The tool skips hidden items, but their released paths must keep working too. So an item stays hidden
-only if its documentation begins with "Internal.".
+only if its documentation begins with "Internal.". A re-export has the documentation of its target.
 
 A type whose documentation says that it grows may get fields, so it counts as `#[non_exhaustive]`.
 
@@ -18,7 +18,12 @@ Item = dict[str, Any]
 
 HIDDEN = "#[doc(hidden)]"
 NON_EXHAUSTIVE = "non_exhaustive"
-GROWS = re.compile(r"(It grows|and its enums grow|grows? with releases)\.")
+GROWS = re.compile(r"(It grows|and its enums grow|grows? with releases|Later releases add fields)\.")
+
+
+def is_internal(item: Item, index: dict[str, Item]) -> bool:
+    target = index.get(str(item["inner"].get("use", {}).get("id")), item)
+    return any((of["docs"] or "").lstrip().startswith("Internal.") for of in (item, target))
 
 
 def says_it_grows(item: Item) -> bool:
@@ -46,7 +51,7 @@ def growing_types(item: Item, index: dict[str, Item]) -> list[Item]:
 
 crate = json.load(sys.stdin)
 for item in crate["index"].values():
-    if not (item["docs"] or "").lstrip().startswith("Internal."):
+    if not is_internal(item, crate["index"]):
         item["attrs"] = [attribute for attribute in item["attrs"] if HIDDEN not in str(attribute)]
     for growing in growing_types(item, crate["index"]):
         growing["attrs"].append(NON_EXHAUSTIVE)
