@@ -42,7 +42,7 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
         is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
 
     let witnesses = store_readers(&reports, cells).await;
-    let mut evidence = gather(&reports, &witnesses).await;
+    let mut evidence = patience::evidence(&witnesses, || gather(&reports, &witnesses)).await;
     let unread: Vec<_> =
         evidence.cells.iter_mut().filter_map(|cell| Some((cell.name.clone(), cell.unread.take()?))).collect();
 

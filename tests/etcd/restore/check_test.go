@@ -105,6 +105,21 @@ func TestCheckBesideARunningCell(t *testing.T) {
 	has(t, fmt.Sprint(r.foundIn("east")), "unserved", folder, `"acme"`)
 }
 
+// TestCheckRightAfterADeletion runs before the backup has the tenant's move and its end.
+func TestCheckRightAfterADeletion(t *testing.T) {
+	t.Parallel()
+	backup := backupFlags(t, directory(t.TempDir()))
+	west, east := startCell(t, backup...), startCell(t, backup...)
+	f := newFleet(t, map[string]*cell{"west": west, "east": east})
+	west.run("tenant", "create", "acme")
+	west.saved()
+	east.saved()
+
+	f.must("tenant", "move", "acme", "--to-cell", "east")
+	east.run("tenant", "delete", "acme", "--yes")
+	has(t, f.must("check"), "was deleted there: tenurectl tenant delete acme --cell west")
+}
+
 // TestCheck does one thing wrong after the other, and mends it with the command that it is told.
 func TestCheck(t *testing.T) {
 	t.Parallel()

@@ -1,13 +1,12 @@
 //! What only all cells together show: names that two cells serve, and forwarding that fails.
 
 use tenure_admin_api::v1 as api;
-use tenure_archive::summary::StayEnd;
 
 use super::finding::{Diagnosis, Effect};
 use super::operated::tenant_object;
 use super::report::CellReport;
 use crate::fleet::Residence;
-use crate::fleet::life::{Newest, TenantLife};
+use crate::fleet::life::TenantLife;
 use crate::fleet::members::connections;
 use crate::fleet::placement::is_remnant_of;
 use crate::output::shell_word;
@@ -198,11 +197,10 @@ fn proxied_clients(record: Holding<'_>, home: Holding<'_>) -> Option<Diagnosis> 
 fn without_home(record: Holding<'_>, cells: &[CellReport], is_whole: bool) -> Option<Diagnosis> {
     let name = &record.tenant.name;
     let has_left = format!("{name:?} has left for {}", Residence::of(record.tenant).proxied_to().join(","));
-    let was_deleted = matches!(record.life.newest(), Newest::Certain(state) if state.end() == StayEnd::Deleted);
     let find_cell = "tenurectl backup cells".to_string();
 
     Some(match record.failure(cells) {
-        _ if was_deleted && is_whole => {
+        _ if record.life.was_deleted() && is_whole => {
             let what = format!("{has_left}, and was deleted there: {} frees its name", record.command("delete"));
             Diagnosis::note("leftover", what, record.command("get"))
         }

@@ -1,5 +1,5 @@
 //! Asks again for what passes by itself: a member's short pause, an election, the first seconds of
-//! a new cell, and the first copy of a new tenant in the backup.
+//! a new cell, and the backup's lag behind a new or a deleted tenant.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::fleet::cell::Cell;
 use crate::fleet::error::CellsError;
 use crate::fleet::features::CellFeatures;
+use crate::fleet::life::{Evidence, TenantLife, Witnesses};
 use crate::fleet::member_problems::MemberProblems;
 use crate::fleet::members::Members;
 
@@ -21,7 +22,7 @@ const DOWN_AFTER: Duration = Duration::from_secs(5);
 /// cell to report everything, then count as they are.
 const MEMBERS_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Longest wait for a backup that has just begun.
+/// Longest wait for a backup that has just begun, or that lacks a deletion.
 const BACKUP_WAIT_MAX: Duration = Duration::from_secs(10);
 
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
@@ -67,6 +68,27 @@ pub(super) async fn backup(members: &mut Members) -> Result<api::GetBackupRespon
         let has_just_begun = !state.is_writing || (state.until_seconds == 0 && is_recent);
         if !has_just_begun || Instant::now() >= deadline {
             return Ok(state);
+        }
+        sleep(LOOK_PERIOD).await;
+    }
+}
+
+/// Returns the evidence of `gather`, once it shows the end of each tenant that a cell is deleting.
+///
+/// Acme has moved to east, and was deleted there a second later. Until east's folder has both
+/// steps, acme looks lost.
+pub(super) async fn evidence<F: Future<Output = Evidence>>(witnesses: &Witnesses, gather: impl Fn() -> F) -> Evidence {
+    let deadline = Instant::now() + BACKUP_WAIT_MAX;
+    loop {
+        // This comes first, because a cell lists such a tenant only until its backup has the end.
+        let deleted = witnesses.names_being_deleted().await;
+        let evidence = gather().await;
+
+        let lacks_end = |life: &TenantLife<'_>| {
+            deleted.contains(&life.name) && life.served().next().is_none() && !life.was_deleted()
+        };
+        if !evidence.lives().iter().any(lacks_end) || Instant::now() >= deadline {
+            return evidence;
         }
         sleep(LOOK_PERIOD).await;
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use prost::Message as _;
 use tenure_admin_api::v1 as api;
 use tenure_archive::summary::{FolderSummary, Stay, StayEnd, SummaryScope};
@@ -95,6 +95,14 @@ impl Witnesses {
                 return Err(cell.cell.call_error(Status::unavailable(text)).into());
             }
         }
+    }
+
+    /// Returns the names of the tenants that the cells are deleting. A cell that does not answer
+    /// adds none.
+    pub(crate) async fn names_being_deleted(&self) -> Vec<String> {
+        let ask = |mut cell: CellClient| async move { cell.tenants(only_deleting()).await.unwrap_or_default() };
+        let listed = join_all(self.cells.iter().cloned().map(ask)).await;
+        listed.into_iter().flatten().map(|tenant| tenant.name).collect()
     }
 
     /// Adds the folders that these cells see, to evidence that has the cells already.
@@ -198,14 +206,18 @@ impl Witnesses {
     }
 }
 
+/// A page beyond all names has only the tenants that are being deleted.
+fn only_deleting() -> api::ListTenantsRequest {
+    api::ListTenantsRequest { deleting: true, page_token: char::MAX.to_string(), ..Default::default() }
+}
+
 async fn ask_cell(mut cell: CellClient, name: Option<&str>) -> Result<CellEvidence, CellsError> {
     let mut request = api::ListTenantsRequest { deleting: true, ..Default::default() };
     let mut tenants = Vec::new();
     if let Some(name) = name {
         // This comes first, so that a tenant is not missed while it is deleted.
         tenants.extend(retry!(cell, cell.tenant(name).await)?);
-        // A page beyond all names has only the tenants that are being deleted.
-        request.page_token = char::MAX.to_string();
+        request = only_deleting();
     }
     tenants.extend(retry!(cell, cell.tenants(request.clone()).await)?);
     tenants.retain(|tenant| name.is_none_or(|name| tenant.name == name));

@@ -352,6 +352,11 @@ impl<'a> TenantLife<'a> {
         begins_later && self.stays.iter().all(|stay| stay.folder != folder.name)
     }
 
+    /// Returns whether the tenant's newest state is its deletion.
+    pub(crate) fn was_deleted(&self) -> bool {
+        matches!(self.newest(), Newest::Certain(state) if state.end() == StayEnd::Deleted)
+    }
+
     /// Returns the newest state if no known cell has the tenant, although nobody has deleted it.
     ///
     /// West is lost, acme's stay is open in west's folder, and nobody has restored acme.
