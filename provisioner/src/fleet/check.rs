@@ -42,7 +42,9 @@ pub async fn check(cells: &[Cell], is_whole: bool) -> Vec<CellReport> {
         is_whole && reports.iter().all(|cell| cell.tenants.is_some() && CellFeatures::of(&cell.status).is_current);
 
     let witnesses = store_readers(&reports, cells).await;
-    let mut evidence = patience::evidence(&witnesses, || gather(&reports, &witnesses)).await;
+    let look = || gather(&reports, &witnesses);
+    // Only the whole fleet can show a tenant as lost, so a part of it has nothing to wait for.
+    let mut evidence = if is_whole { patience::evidence(&witnesses, look).await } else { look().await };
     let unread: Vec<_> =
         evidence.cells.iter_mut().filter_map(|cell| Some((cell.name.clone(), cell.unread.take()?))).collect();
 
