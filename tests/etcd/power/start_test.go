@@ -3,6 +3,7 @@ package power
 import (
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"tenure.dev/tests/harness"
@@ -11,7 +12,7 @@ import (
 // TestFirstWrite cuts the power when a new member has acknowledged its first write.
 func TestFirstWrite(t *testing.T) {
 	onEachFilesystem(t, func(t *testing.T, fs filesystem) {
-		harness.Equal(t, "lost writes", loseFirstWrite(t, fs, ""), 0)
+		harness.Equal(t, "lost writes", loseFirstWrite(t, fs), 0)
 	})
 }
 
@@ -19,17 +20,19 @@ func TestFirstWrite(t *testing.T) {
 // whose name is not synced. xfs hides that fault, because it syncs a file's name with the file.
 func TestFirstWriteWithAPlantedBug(t *testing.T) {
 	onFilesystems(t, func(t *testing.T, fs filesystem) {
-		harness.Equal(t, "lost writes", loseFirstWrite(t, fs, "*/log"), 1)
+		harness.Equal(t, "lost writes", loseFirstWrite(t, fs, "log"), 1)
 	}, ext4)
 }
 
-// loseFirstWrite returns how many writes are lost if the syncs of some paths do nothing.
-func loseFirstWrite(t *testing.T, fs filesystem, skipped string) int {
+// loseFirstWrite returns how many writes are lost if the syncs of files with these names do nothing.
+func loseFirstWrite(t *testing.T, fs filesystem, skipped ...string) int {
 	d, logs := newDisk(t, fs), newDisk(t, fs)
 	m, written := newMember(t, d, "http", "--log-outputs", "stderr,"+logs.dir+"/audit.log"), ledger{}
 	// The sync of the next log file would commit the journal, with all names before it.
 	m.faults.HoldSyncs("log-spare")
-	m.faults.SkipSyncs(skipped)
+	// So would those of the log's mark, and of the options that switch the engine's blob files on.
+	skipped = append(skipped, "synced", "OPTIONS-*", "state")
+	m.faults.SkipSyncs("*/@(" + strings.Join(skipped, "|") + ")")
 	m.Start()
 	written.write(t, dial(t, m.url, ""), 1)
 	harness.Await(t, "the thread that fills the next log file", m.faults.HasHeld)

@@ -133,7 +133,7 @@ static int fits(int file, const char *pattern, char *path) {
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     ssize_t length = readlink(link, path, TEXT_BYTES - 1);
     path[length < 0 ? 0 : length] = 0;
-    return !fnmatch(pattern, path, 0);
+    return !fnmatch(pattern, path, FNM_EXTMATCH);
 }
 
 static void advance_stop(int64_t from) { atomic_compare_exchange_strong(&faults->stop_stage, &from, from + 1); }
