@@ -21,6 +21,9 @@ pub(super) const LEVEL0_FILES_DUE: u16 = 7;
 /// descriptor while it is read.
 pub(super) const BLOB_FILE_BYTES: u64 = 32 << 20;
 
+/// Size of a table's block before its compression.
+pub(super) const BLOCK_BYTES: usize = 16 << 10;
+
 /// Bytes of a file that go to the disk together.
 const WRITTEN_PIECE_BYTES: u64 = 512 << 10;
 
@@ -142,7 +145,7 @@ fn family_options(family: Family, mut table: BlockBasedOptions, cache: &Cache, w
     table.set_partition_filters(true);
     table.set_pin_top_level_index_and_filter(true);
     table.set_format_version(6);
-    table.set_block_size(16 << 10);
+    table.set_block_size(BLOCK_BYTES);
 
     // Every family is read by full key, and such a read would else search each file of level 0.
     table.set_bloom_filter(10.0, false);

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use rocksdb::ReadOptions;
+use rocksdb::{Range, ReadOptions};
 
 use super::database::{Database, fault, is_shutdown};
 use super::levels::{Levels, Planner, Step, Table};
 use super::native::{self, Compaction, CompactionError, Stored};
-use super::options::table_bytes;
+use super::options::{BLOCK_BYTES, table_bytes};
 use super::upkeep::{StepSize, Upkeep};
 use crate::engine::batch::{Family, LARGE_VALUE_BYTES};
 use crate::error::Fault;
@@ -177,7 +177,12 @@ impl<'a> Pass<'a> {
 
     /// Returns what a step writes of its tables at most. It reads them only if a rough bound does
     /// not fit. `None`: a table is gone.
-    fn written_table_bytes(&self, family: Family, step: &Step, relocated_bytes: u64) -> Result<Option<u64>, Fault> {
+    pub(super) fn written_table_bytes(
+        &self,
+        family: Family,
+        step: &Step,
+        relocated_bytes: u64,
+    ) -> Result<Option<u64>, Fault> {
         let rough_bytes = step.input_bytes() * (1 + GROWTH_MAX);
         if rough_bytes + relocated_bytes <= self.upkeep.room().step_bytes() {
             return Ok(Some(rough_bytes));
@@ -188,26 +193,41 @@ impl<'a> Pass<'a> {
         let top_level = step.tables.first().map(|table| table.level);
         let mut written_bytes = 0;
         for table in &step.tables {
-            // The tombstone of a large tenant may cover more tables than the disk has room for.
-            let may_vanish = !keeps_deleted && Some(table.level) != top_level;
-            if may_vanish && !self.has_visible_row(family, table)? {
+            // A tenant's tombstone joins all tables that it reaches into one step. The disk may have
+            // room only for the rows that stay.
+            let may_shrink = !keeps_deleted && Some(table.level) != top_level;
+            let kept_bytes = if may_shrink { self.visible_bytes(family, table)? } else { table.bytes };
+            if kept_bytes == 0 {
                 continue;
             }
 
             let Some(large_bytes) = self.large_bytes_in(family, table)? else { return Ok(None) };
-            written_bytes += table.bytes + large_bytes.min(table.bytes * GROWTH_MAX);
+            written_bytes += kept_bytes + large_bytes.min(kept_bytes * GROWTH_MAX);
         }
         Ok(Some(written_bytes))
     }
 
-    fn has_visible_row(&self, family: Family, table: &Table) -> Result<bool, Fault> {
+    /// Returns the size of a table without the deleted rows at its two ends.
+    fn visible_bytes(&self, family: Family, table: &Table) -> Result<u64, Fault> {
+        let after = |key: &[u8]| [key, &[0]].concat();
+        let handle = self.database.handle(family);
         let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound([&table.last_key[..], &[0]].concat());
+        options.set_iterate_range(table.first_key.clone()..after(&table.last_key));
         options.fill_cache(false);
-        let mut rows = self.database.db.raw_iterator_cf_opt(self.database.handle(family), options);
-        rows.seek(&table.first_key);
+        let mut rows = self.database.db.raw_iterator_cf_opt(handle, options);
+
+        rows.seek_to_first();
         rows.status().map_err(fault)?;
-        Ok(rows.valid())
+        let Some(lower) = rows.key().map(<[u8]>::to_vec) else { return Ok(0) };
+
+        rows.seek_to_last();
+        rows.status().map_err(fault)?;
+        let upper = after(rows.key().unwrap_or(&table.last_key));
+
+        // RocksDB counts the other levels too, and counts nothing within one block.
+        let sizes = self.database.db.get_approximate_sizes_cf(handle, &[Range::new(&lower, &upper)]);
+        let bytes = sizes.iter().sum::<u64>() + BLOCK_BYTES as u64;
+        Ok(bytes.min(table.bytes))
     }
 
     /// Returns the bytes of the values that a compaction moves from a table into blob files.

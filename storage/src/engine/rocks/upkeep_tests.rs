@@ -204,6 +204,37 @@ fn no_step_begins_without_room_and_the_error_says_how_much_is_missing() {
 }
 
 #[test]
+fn a_deletion_across_two_tables_needs_room_only_for_the_rows_that_stay() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path(), &RocksOptions { write_buffer_bytes: 8 << 20, ..SMALL });
+    (0..3_000).for_each(|number| put(&engine, key(0, number), 1_000));
+    purge(&engine);
+    let before = files(&engine);
+
+    // Keeps the collector from taking the step first. Each table has about a thousand rows.
+    let one_step = engine.upkeep.one_step.lock();
+    let mut batch = Batch::default();
+    batch.clear_range(key(0, 300), key(0, 1_700));
+    engine.write(&batch).unwrap();
+    engine.flush().unwrap();
+
+    let pass = Pass::new(&engine.upkeep, Pace::Full, &|| true);
+    let levels = pass.database.levels(Family::Kv);
+    let step = pass.planner(Family::Kv, &levels).merge(&levels.at(0)[0]);
+    assert_eq!(step.tables.len(), 3);
+
+    // Without room the step looks closely at its tables.
+    engine.upkeep.budget.copied_bytes.store(1 << 50, Ordering::Relaxed);
+    let expected_bytes = pass.written_table_bytes(Family::Kv, &step, 0).unwrap().unwrap();
+    engine.upkeep.budget.copied_bytes.store(0, Ordering::Relaxed);
+    drop(one_step);
+
+    purge(&engine);
+    let written_bytes = bytes_of_new(&before, &engine);
+    assert!((written_bytes..written_bytes / 4 * 5).contains(&expected_bytes), "{expected_bytes} for {written_bytes}");
+}
+
+#[test]
 fn the_collector_takes_over_a_compaction_that_is_too_large() {
     let dir = tempfile::tempdir().unwrap();
     let engine = old_engine(dir.path());
