@@ -191,6 +191,12 @@ impl Database {
         self.sum_of(c"rocksdb.cur-size-all-mem-tables")
     }
 
+    /// Returns whether a family has rows or tombstones in memory.
+    pub(super) fn has_unflushed_rows(&self, family: Family) -> bool {
+        let counts = [c"rocksdb.num-entries-active-mem-table", c"rocksdb.num-entries-imm-mem-tables"];
+        counts.into_iter().any(|name| self.of_all(name)[family.index()] > 0)
+    }
+
     /// Returns how many of RocksDB's own flushes and compactions have failed or found no room.
     pub(super) fn failed_jobs(&self) -> u64 {
         self.of_database(c"rocksdb.background-errors")

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rocksdb::{Range, ReadOptions};
 
 use super::database::{Database, fault, is_shutdown};
-use super::levels::{Levels, Planner, Step, Table};
+use super::levels::{LAST_LEVEL, Levels, Planner, Step, Table};
 use super::native::{self, Compaction, CompactionError, Stored};
 use super::options::{BLOCK_BYTES, table_bytes};
 use super::upkeep::{StepSize, Upkeep};
@@ -196,7 +196,7 @@ impl<'a> Pass<'a> {
             // A tenant's tombstone joins all tables that it reaches into one step. The disk may have
             // room only for the rows that stay.
             let may_shrink = !keeps_deleted && Some(table.level) != top_level;
-            let kept_bytes = if may_shrink { self.visible_bytes(family, table)? } else { table.bytes };
+            let kept_bytes = if may_shrink { self.kept_bytes(family, step, table)? } else { table.bytes };
             if kept_bytes == 0 {
                 continue;
             }
@@ -207,9 +207,28 @@ impl<'a> Pass<'a> {
         Ok(Some(written_bytes))
     }
 
+    /// Returns what a step writes again of a table below its tombstones.
+    fn kept_bytes(&self, family: Family, step: &Step, table: &Table) -> Result<u64, Fault> {
+        // This comes first, so that the second question covers every deletion that it has seen.
+        let visible_bytes = self.visible_bytes(family, table)?;
+        let loses_hidden_rows = visible_bytes == 0 || self.drops_all_deleted(family, step, table);
+        Ok(if loses_hidden_rows { visible_bytes } else { table.bytes })
+    }
+
+    /// Returns whether a step has every tombstone that hides a row of a table, and keeps none.
+    fn drops_all_deleted(&self, family: Family, step: &Step, table: &Table) -> bool {
+        if step.output_level != LAST_LEVEL || self.database.has_unflushed_rows(family) {
+            return false;
+        }
+
+        let upper = after(&table.last_key);
+        let levels = self.database.levels(family);
+        let mut overlapping = levels.all().iter().filter(|other| other.overlaps(&table.first_key, &upper));
+        overlapping.all(|other| step.tables.iter().any(|input| input.number == other.number))
+    }
+
     /// Returns the size of a table without the deleted rows at its two ends.
     fn visible_bytes(&self, family: Family, table: &Table) -> Result<u64, Fault> {
-        let after = |key: &[u8]| [key, &[0]].concat();
         let handle = self.database.handle(family);
         let mut options = ReadOptions::default();
         options.set_iterate_range(table.first_key.clone()..after(&table.last_key));
@@ -260,4 +279,9 @@ impl<'a> Pass<'a> {
         let is_current = self.database.levels(Family::Kv).all().iter().any(|other| other.number == table.number);
         if is_current { Err(fault) } else { Ok(false) }
     }
+}
+
+/// Returns the first key after this one.
+pub(super) fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
 }

@@ -13,7 +13,7 @@ use super::blobs::{BlobFile, Pointer};
 use super::levels::{LAST_LEVEL, Step, Table};
 use super::native::Stored;
 use super::options::BLOB_FILE_BYTES;
-use super::pass::{Outcome, Pass, PurgeError};
+use super::pass::{Outcome, Pass, PurgeError, after};
 use super::price::{Wanted, cost_of_tables, live_bytes};
 use crate::engine::batch::Family;
 use crate::error::Fault;
@@ -142,7 +142,6 @@ struct Values {
 fn values_of_step(pass: &Pass<'_>, step: &Step, from: &[u8], files: &BTreeSet<u64>) -> Result<Option<Values>, Fault> {
     // RocksDB's own compactions wait for a step.
     let bytes_max = cost_of_tables(step.input_bytes());
-    let after = |key: &[u8]| [key, &[0]].concat();
 
     let mut values = Values { keys: Vec::new(), bytes: 0, next_key: Vec::new() };
     let mut key_bytes = 0;

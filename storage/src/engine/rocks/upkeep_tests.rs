@@ -213,9 +213,12 @@ fn a_deletion_across_two_tables_needs_room_only_for_the_rows_that_stay() {
 
     // Keeps the collector from taking the step first. Each table has about a thousand rows.
     let one_step = engine.upkeep.one_step.lock();
-    let mut batch = Batch::default();
-    batch.clear_range(key(0, 300), key(0, 1_700));
-    engine.write(&batch).unwrap();
+    let clear = |lower, upper| {
+        let mut batch = Batch::default();
+        batch.clear_range(key(0, lower), key(0, upper));
+        engine.write(&batch).unwrap();
+    };
+    clear(300, 1_700);
     engine.flush().unwrap();
 
     let pass = Pass::new(&engine.upkeep, Pace::Full, &|| true);
@@ -225,7 +228,16 @@ fn a_deletion_across_two_tables_needs_room_only_for_the_rows_that_stay() {
 
     // Without room the step looks closely at its tables.
     engine.upkeep.budget.copied_bytes.store(1 << 50, Ordering::Relaxed);
-    let expected_bytes = pass.written_table_bytes(Family::Kv, &step, 0).unwrap().unwrap();
+    let expect = || pass.written_table_bytes(Family::Kv, &step, 0).unwrap().unwrap();
+    let expected_bytes = expect();
+
+    // The step lacks a later tombstone, and so would write the rows that this one hides.
+    clear(100, 1_700);
+    assert!(expect() >= expected_bytes);
+    engine.flush().unwrap();
+    assert!(expect() >= expected_bytes);
+
+    (100..300).for_each(|number| put(&engine, key(0, number), 1_000));
     engine.upkeep.budget.copied_bytes.store(0, Ordering::Relaxed);
     drop(one_step);
 
