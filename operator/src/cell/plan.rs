@@ -3,6 +3,7 @@
 //! What must hold:
 //!
 //! - A voter that is up is stopped or removed only while all voters are sound and none is missing.
+//! - A voter that is stopping is removed only after it has sent its clients away.
 //! - A new member is a learner until it has caught up. There is one at a time.
 //! - A volume is deleted only after the cell has removed the member whose data it has.
 //! - A replacement takes one new volume, because a node may have no second one.
@@ -38,6 +39,8 @@ pub(super) struct SeatPod {
     pub(super) is_steady: bool,
     pub(super) is_outdated: bool,
     pub(super) is_ending: bool,
+    /// It is ending, still runs, and has time left to send its clients away.
+    pub(super) is_draining: bool,
     /// The member refused to start, because its volume is empty.
     pub(super) has_no_data: bool,
     /// The member has stopped, because its data is damaged.
@@ -96,6 +99,10 @@ impl Seat {
     /// Returns whether the member has run, and is down now.
     fn has_gone_down(&self) -> bool {
         self.member.is_some_and(|member| member.has_started && !member.is_up)
+    }
+
+    fn is_draining(&self) -> bool {
+        self.pod.is_some_and(|pod| pod.is_draining)
     }
 
     fn is_learner(&self) -> bool {
@@ -181,7 +188,9 @@ pub(super) fn next_step(seats: &[Seat], wanted: usize) -> Option<(SeatStep, usiz
     // A member that cannot do its work counts as down, but the cell may live on its vote.
     let voters = || seats.iter().filter(|seat| seat.member.is_some() && !seat.is_learner());
     let has_majority = 2 * voters().filter(|seat| !seat.is_down()).count() > voters().count();
-    let is_spare = |seat: &Seat| seat.is_down() && (has_majority || seat.pod.is_none_or(|pod| !pod.is_running));
+    let has_spare_vote = |seat: &Seat| has_majority || seat.pod.is_none_or(|pod| !pod.is_running);
+    // A member that is stopping counts as down too, but its removal would cut its clients' writes.
+    let is_spare = |seat: &Seat| seat.is_down() && !seat.is_draining() && has_spare_vote(seat);
     // The seat of a removed member keeps a pod or a claim until its successor is added.
     let is_vacated = |at: usize| {
         at < wanted && seats[at].member.is_none() && (seats[at].pod.is_some() || seats[at].volume.is_some())
@@ -261,6 +270,9 @@ mod tests {
         fn pass_time(&mut self, at: usize) {
             let seat = &mut self.seats[at];
             match (&mut seat.pod, &mut seat.member) {
+                (Some(pod), Some(member)) if pod.is_draining && member.is_up => {
+                    (member.is_up, member.is_caught_up) = (false, false);
+                }
                 (Some(pod), member) if pod.is_ending => {
                     member.iter_mut().for_each(|of| (of.is_up, of.is_caught_up) = (false, false));
                     seat.pod = None;
@@ -293,6 +305,7 @@ mod tests {
                 (2, Seat { volume: Some(volume), .. }) if voters >= 3 => volume.is_ending = true,
                 (3, Seat { member: Some(member), pod: Some(pod), .. }) if 2 * up > voters + 2 => {
                     (member.is_up, member.is_caught_up, pod.is_running, pod.is_steady) = (false, false, false, false);
+                    pod.is_draining = false;
                     pod.has_no_data |= random.random::<bool>();
                 }
                 (4, _) => self.seats.iter_mut().flat_map(|seat| &mut seat.volume).for_each(|of| of.is_unfit = true),
@@ -300,6 +313,7 @@ mod tests {
                     if member.is_up && volume.member.is_some() && (2 * up > voters + 2 || member.is_learner) =>
                 {
                     (member.is_up, member.is_caught_up, pod.is_running, pod.is_steady) = (false, false, false, false);
+                    pod.is_draining = false;
                     (self.rotten[at], pod.is_damaged) = (true, true);
                 }
                 _ => {}
@@ -343,6 +357,7 @@ mod tests {
                 }
                 SeatStep::Remove => {
                     assert!(at >= self.wanted || seat.loses_data());
+                    assert!(seat.is_learner() || !seat.is_draining(), "the member still has clients");
                     seat.member = None;
                 }
                 SeatStep::AddLearner => {
@@ -353,7 +368,8 @@ mod tests {
                 SeatStep::Promote => seat.member.as_mut().unwrap().is_learner = false,
                 SeatStep::Recreate | SeatStep::Restart | SeatStep::Stop => {
                     assert!(voters >= 3 || !seat.loses_data(), "the pod holds its volume");
-                    seat.pod.as_mut().unwrap().is_ending = true;
+                    let pod = seat.pod.as_mut().unwrap();
+                    (pod.is_ending, pod.is_draining) = (true, pod.is_running);
                 }
                 SeatStep::Wait => {}
             }

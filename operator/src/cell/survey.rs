@@ -218,11 +218,14 @@ fn pod_of(pod: &Pod, revision: &str, min_ready_seconds: i32) -> SeatPod {
     let status = pod.status.clone().unwrap_or_default();
     let container = status.container_statuses.into_iter().flatten().find(|of| of.name == "tenured").unwrap_or_default();
     let state = container.state.unwrap_or_default();
+    // Kubernetes notes the end of the grace period. A pod on a lost node seems to run beyond it.
+    let has_time_left = pod.metadata.deletion_timestamp.as_ref().is_some_and(|end| end.0.as_second() > now_seconds());
     SeatPod {
         is_running: state.running.is_some(),
         is_steady: ready_seconds(pod).is_some_and(|seconds| seconds >= min_ready_seconds.into()),
         is_outdated: pod.labels().get("controller-revision-hash").is_some_and(|own| own != revision),
         is_ending: pod.metadata.deletion_timestamp.is_some(),
+        is_draining: state.running.is_some() && has_time_left,
         has_no_data: last_words(pod).as_deref().is_some_and(is_start_without_data),
         is_damaged: damage_of(pod).is_some(),
         is_forced: pod.spec.as_ref().is_some_and(is_forced),
@@ -248,6 +251,21 @@ fn volume_of(claim: &PersistentVolumeClaim) -> SeatVolume {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pod_drains_only_while_it_runs_and_has_time_left() {
+        let is_draining = |state: &str, end: Option<&str>| {
+            let pod = json!({
+                "metadata": { "deletionTimestamp": end },
+                "status": { "containerStatuses": [{ "name": "tenured", "state": { state: {} } }] },
+            });
+            pod_of(&serde_json::from_value(pod).unwrap(), "", 0).is_draining
+        };
+        let (past, future) = (Some("2000-01-01T00:00:00Z"), Some("2999-01-01T00:00:00Z"));
+        assert!(is_draining("running", future));
+        assert!(!is_draining("running", past), "its node may be lost");
+        assert!(!is_draining("running", None) && !is_draining("terminated", future));
+    }
 
     #[test]
     fn damage_takes_the_exit_code_of_a_member_that_does_not_run() {
