@@ -24,7 +24,7 @@ func TestFirstWriteWithAPlantedBug(t *testing.T) {
 	}, ext4)
 }
 
-// loseFirstWrite returns how many writes are lost if the syncs of files with these names do nothing.
+// loseFirstWrite returns how many writes are lost if the syncs of these files do nothing.
 func loseFirstWrite(t *testing.T, fs filesystem, skipped ...string) int {
 	d, logs := newDisk(t, fs), newDisk(t, fs)
 	m, written := newMember(t, d, "http", "--log-outputs", "stderr,"+logs.dir+"/audit.log"), ledger{}

@@ -193,8 +193,8 @@ impl<'a> Pass<'a> {
         let top_level = step.tables.first().map(|table| table.level);
         let mut written_bytes = 0;
         for table in &step.tables {
-            // A tenant's tombstone joins all tables that it reaches into one step. The disk may have
-            // room only for the rows that stay.
+            // A tenant's tombstone joins all tables that it reaches into one step. The disk may
+            // have room only for the rows that stay.
             let may_shrink = !keeps_deleted && Some(table.level) != top_level;
             let kept_bytes = if may_shrink { self.kept_bytes(family, step, table)? } else { table.bytes };
             if kept_bytes == 0 {
