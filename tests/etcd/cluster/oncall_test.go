@@ -67,7 +67,13 @@ func TestPauseIsNoProblemAndDeadMemberIsOne(t *testing.T) {
 	time.AfterFunc(2*time.Second, follower.Resume)
 	harness.Equal(t, "problems during a pause", problemsAt(t, others), "")
 
+	// A member repeats its last view of the others for 50 ms, in which a check can begin.
 	follower.Kill()
+	for _, m := range others {
+		harness.Await(t, m.Name+" to miss the member", func() bool {
+			return strings.Contains(tenurectlAt(t, []*harness.Member{m}, "cell", "status", "-o", "json"), `"is_up": false`)
+		})
+	}
 	harness.Equal(t, "problems", problemsAt(t, others), "member")
 }
 
