@@ -199,10 +199,6 @@ func TestOneBugInManyTenants(t *testing.T) {
 				mustSay(t, c.Members, "now restart the members", "cell downgrade --to 9")
 				return
 			}
-			// On a slow machine the outage outlasts the time for which the command waits.
-			if time.Since(began) > 90*time.Second && !strings.Contains(said, "now restart the members") {
-				said = tenurectlAt(t, c.Members, "cell", "downgrade", "--to", "9")
-			}
 			harness.Equal(t, "the way back in: "+said, strings.Contains(said, "now restart the members"), true)
 
 			said = mustSay(t, c.Members, `(Put of "/the-key", `, "check")
