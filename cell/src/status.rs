@@ -40,6 +40,7 @@ pub enum StatusReason {
     BackupDamaged,
     BackupBehind,
     SilentMember,
+    FatalCommand,
 }
 
 impl StatusReason {
