@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::json;
-use tenure_admin_api::reason::RefusalReason;
 use tenure_admin_api::v1::{ClusterVersionResponse, Tenant};
 use tenure_provisioner::cells::{Cell, CellsError};
 use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
@@ -85,7 +84,7 @@ impl Outage {
 /// Returns the refusal of a member that waits before a fatal command.
 fn fatal_command(failure: &CellsError) -> Option<&str> {
     let status = failure.status()?;
-    (RefusalReason::of(status) == Some(RefusalReason::FatalCommand)).then(|| status.message())
+    (AdminRefusal::of(status) == AdminRefusal::FatalCommand).then(|| status.message())
 }
 
 /// Returns how long this failure may last in a cell that gets past fatal commands.
@@ -158,6 +157,7 @@ fn print_version(cell: &Cell, format: Format, now: ClusterVersionResponse) -> an
 
 #[cfg(test)]
 mod tests {
+    use tenure_admin_api::reason::RefusalReason;
     use tonic::Status;
 
     use super::*;
