@@ -184,7 +184,7 @@ impl Cell {
             let text = format!(
                 "the cluster version can be lowered as soon as the cell is past a fatal command. The member {blockage}"
             );
-            return Err(StatusReason::FatalCommand.given_for(Status::new(code, text)));
+            return Err(Status::new(code, text));
         }
 
         poll.check_all_answer()?;

@@ -40,7 +40,6 @@ pub enum StatusReason {
     BackupDamaged,
     BackupBehind,
     SilentMember,
-    FatalCommand,
 }
 
 impl StatusReason {

@@ -108,7 +108,6 @@ fn of_reason(reason: RefusalReason) -> Option<&'static str> {
         | RefusalReason::TenantMoved
         | RefusalReason::NoBackup
         | RefusalReason::OldMembers
-        | RefusalReason::FatalCommand
         | RefusalReason::Other => return None,
     })
 }

@@ -33,12 +33,11 @@ pub enum RefusalReason {
     BackupDamaged,
     BackupBehind,
     SilentMember,
-    FatalCommand,
     /// The code says all, or the reason is of a later release.
     Other,
 }
 
-const NAMES: [(RefusalReason, &str); 18] = [
+const NAMES: [(RefusalReason, &str); 17] = [
     (RefusalReason::Busy, "BUSY"),
     (RefusalReason::Compacted, "COMPACTED"),
     (RefusalReason::TenantMoved, "TENANT_MOVED"),
@@ -56,7 +55,6 @@ const NAMES: [(RefusalReason, &str); 18] = [
     (RefusalReason::BackupDamaged, "BACKUP_DAMAGED"),
     (RefusalReason::BackupBehind, "BACKUP_BEHIND"),
     (RefusalReason::SilentMember, "SILENT_MEMBER"),
-    (RefusalReason::FatalCommand, "FATAL_COMMAND"),
 ];
 
 /// `google.rpc.Status`.

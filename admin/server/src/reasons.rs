@@ -30,7 +30,6 @@ pub fn with_reason(status: Status) -> Status {
         Some(StatusReason::BackupDamaged) => RefusalReason::BackupDamaged,
         Some(StatusReason::BackupBehind) => RefusalReason::BackupBehind,
         Some(StatusReason::SilentMember) => RefusalReason::SilentMember,
-        Some(StatusReason::FatalCommand) => RefusalReason::FatalCommand,
         None => RefusalReason::Other,
     };
     reason.attach(&status)

@@ -19,7 +19,6 @@ use super::features::{cell_status, empty_if_unknown};
 use super::identity::{CellIdentity, confirm};
 use super::member_problems::MemberProblems;
 use super::problem::problem_of;
-use super::refusal::AdminRefusal;
 use super::retry::{RetryPolicy, call};
 use crate::advice;
 use crate::connect::{ConnectError, TlsFiles, client_config, connect_with, first_hop};
@@ -64,19 +63,9 @@ enum MemberFailure {
     Late(String),
 }
 
-/// How much a member's failure says about its cell.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Insight {
-    NoAnswer,
-    Refusal,
-    /// This is why the other members fail too.
-    FatalCommand,
-}
-
 impl MemberFailure {
-    fn insight(&self) -> Insight {
-        let MemberFailure::Call(_, status) = self else { return Insight::NoAnswer };
-        if AdminRefusal::of(status) == AdminRefusal::FatalCommand { Insight::FatalCommand } else { Insight::Refusal }
+    fn is_answer(&self) -> bool {
+        matches!(self, MemberFailure::Call(..))
     }
 }
 
@@ -89,10 +78,14 @@ pub struct Unanswered {
     failures: BTreeMap<usize, MemberFailure>,
 }
 
-/// Keeps the failure that says most. Among equals that is the last one.
+/// Keeps the reason of the last member that has answered, or else of the last one.
 impl From<Unanswered> for CellsError {
-    fn from(Unanswered { cell, failures }: Unanswered) -> Self {
-        let error = match failures.into_values().max_by_key(MemberFailure::insight) {
+    fn from(Unanswered { cell, mut failures }: Unanswered) -> Self {
+        if failures.values().any(MemberFailure::is_answer) {
+            failures.retain(|_, failure| failure.is_answer());
+        }
+
+        let error = match failures.pop_last().map(|(_, failure)| failure) {
             Some(MemberFailure::Call(_, status)) => return CellsError::Call { cell, status },
             Some(MemberFailure::Connect(error)) => error,
             Some(MemberFailure::Late(endpoint)) => ConnectError::Transport {
@@ -347,30 +340,5 @@ impl Reached {
 
         // A cell that does not know the call is shared anyway.
         call!(self.get_access(api::GetAccessRequest {})).is_ok_and(|access| !access.is_shared)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tenure_admin_api::reason::RefusalReason;
-
-    use super::*;
-
-    fn refusal(reason: RefusalReason, text: &str) -> MemberFailure {
-        MemberFailure::Call("endpoint".to_string(), reason.attach(&Status::unavailable(text)))
-    }
-
-    fn kept_text(failures: Vec<MemberFailure>) -> String {
-        let unanswered = Unanswered { cell: "west".to_string(), failures: failures.into_iter().enumerate().collect() };
-        CellsError::from(unanswered).status().expect("a member has answered").message().to_string()
-    }
-
-    #[test]
-    fn a_cells_error_is_the_last_of_those_that_say_most() {
-        let late = || MemberFailure::Late("endpoint".to_string());
-        let other = |text| refusal(RefusalReason::Other, text);
-
-        assert_eq!(kept_text(vec![other("first"), other("second"), late()]), "second");
-        assert_eq!(kept_text(vec![refusal(RefusalReason::FatalCommand, "fatal"), other("second"), late()]), "fatal");
     }
 }

@@ -11,7 +11,6 @@ use super::client::CellClient;
 use super::error::CellsError;
 use super::features::empty_if_unknown;
 use super::members::Members;
-use super::refusal::AdminRefusal;
 use super::retry::{call, retry};
 use crate::connect::is_relayed;
 
@@ -47,7 +46,11 @@ pub async fn ask(members: &Members, wanted: VersionCall) -> Result<Option<Cluste
         let answer = match wanted {
             VersionCall::Get => call!(member.get_cluster_version(api::GetClusterVersionRequest {})),
             VersionCall::Finalize => retry!(member.finalize_cell(api::FinalizeCellRequest {})),
-            VersionCall::Downgrade(version) => downgrade(&mut member, version).await,
+            VersionCall::Downgrade(version) => {
+                // A member that has gone back already would take its own release before.
+                let version = version.or(Some(Rules::OF_RELEASE_BEFORE.number()));
+                retry!(member.downgrade_cell(api::DowngradeCellRequest { version }))
+            }
         };
 
         if let Some(answer) = empty_if_unknown(answer.map(Some))? {
@@ -55,18 +58,6 @@ pub async fn ask(members: &Members, wanted: VersionCall) -> Result<Option<Cluste
         }
     }
     Ok(None)
-}
-
-/// Repeats the call, except at a fatal command. The caller sees the cell's progress by those.
-async fn downgrade(member: &mut CellClient, version: Option<u32>) -> Result<ClusterVersionResponse, CellsError> {
-    // A member that has gone back already would take its own release before.
-    let version = version.or(Some(Rules::OF_RELEASE_BEFORE.number()));
-    retry!(member, {
-        match call!(member.downgrade_cell(api::DowngradeCellRequest { version })) {
-            Err(error) if error.refusal() == Some(AdminRefusal::FatalCommand) => return Err(error),
-            answer => answer,
-        }
-    })
 }
 
 /// Refuses during a roll, in which an older member would end the hold and raise nothing.

@@ -28,8 +28,6 @@ pub enum AdminRefusal {
     Other,
     /// Another member of the cell does not answer.
     SilentMember,
-    /// The member waits before a fatal command. The text is the same as long as the command is.
-    FatalCommand,
 }
 
 impl AdminRefusal {
@@ -45,7 +43,6 @@ impl AdminRefusal {
             Some(RefusalReason::OtherHistory) => AdminRefusal::OtherHistory,
             Some(RefusalReason::OldMembers) => AdminRefusal::OldMembers,
             Some(RefusalReason::SilentMember) => AdminRefusal::SilentMember,
-            Some(RefusalReason::FatalCommand) => AdminRefusal::FatalCommand,
             Some(_) => AdminRefusal::Other,
             // The gRPC library ends such a call, and has only its own words for that.
             None if status.message() == tonic::TimeoutExpired(()).to_string() => AdminRefusal::TimedOut,

@@ -190,7 +190,6 @@ func TestOneBugInManyTenants(t *testing.T) {
 			put(t, newClient(t, c.Endpoints("acme")...), "served", "")
 			t.Logf("after %s, %d tenants are stopped, and the neighbour writes", time.Since(began).Round(time.Second), count)
 			said := <-downgraded
-			t.Logf("the downgrade has seen %d fatal commands", strings.Count(said, "as soon as the cell is past"))
 			harness.Equal(t, "starts by the service manager", c.Members[0].Run()-firstRun, startsMax)
 			if death == "memory" {
 				// After the first kill nobody knows which puts were acknowledged.

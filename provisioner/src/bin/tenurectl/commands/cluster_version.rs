@@ -1,6 +1,5 @@
 //! The commands that end an upgrade, and that take one back.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -17,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::commands::print::print_as;
 use crate::target::Target;
 
-/// Longest wait for a cell to get past the fatal command of one tenant.
+/// Longest wait for a cell that gets past the fatal commands of its tenants.
 const OUTAGE_MAX: Duration = Duration::from_secs(90);
 
 /// Longest wait for a member that restarts, while the others serve.
@@ -34,57 +33,23 @@ pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<
 /// be the reason to go back.
 pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
     let cell = target.only_chosen().await?;
-    let mut outage = Outage::since(Instant::now());
+    let began_at = Instant::now();
+    let mut longest_wait = Duration::ZERO;
     loop {
         let Err(error) = downgrade_now(&cell, format, to).await else { return Ok(()) };
         let Some(cause) = error.downcast_ref::<CellsError>() else { return Err(error) };
 
-        if !outage.may_end(cause, Instant::now()) {
+        let Some(wait) = wait_for(cause) else { return Err(error) };
+        if wait > longest_wait {
+            eprintln!("tenurectl: wait up to {} s: {cause}", wait.as_secs());
+            longest_wait = wait;
+        }
+
+        if began_at.elapsed() >= longest_wait {
             return Err(error);
         }
         sleep(PAUSE).await;
     }
-}
-
-/// What the failures of a downgrade have shown of a cell that does not serve.
-///
-/// Each tenant that meets the bug prolongs the outage. So the wait begins anew whenever the cell
-/// has come to a further fatal command.
-struct Outage {
-    progressed_at: Instant,
-    longest_wait: Duration,
-    /// The members' refusals. There is one for each tenant that the cell has stopped, at most.
-    fatal_commands: HashSet<String>,
-}
-
-impl Outage {
-    fn since(began_at: Instant) -> Self {
-        Outage { progressed_at: began_at, longest_wait: Duration::ZERO, fatal_commands: HashSet::new() }
-    }
-
-    /// Returns whether to try again after this failure. Says so whenever the wait gets longer.
-    fn may_end(&mut self, failure: &CellsError, now: Instant) -> bool {
-        let Some(wait) = wait_for(failure) else { return false };
-
-        if let Some(command) = fatal_command(failure)
-            && self.fatal_commands.insert(command.to_string())
-        {
-            self.progressed_at = now;
-            self.longest_wait = Duration::ZERO;
-        }
-
-        if wait > self.longest_wait {
-            eprintln!("tenurectl: wait up to {} s: {failure}", wait.as_secs());
-            self.longest_wait = wait;
-        }
-        now < self.progressed_at + self.longest_wait
-    }
-}
-
-/// Returns the refusal of a member that waits before a fatal command.
-fn fatal_command(failure: &CellsError) -> Option<&str> {
-    let status = failure.status()?;
-    (AdminRefusal::of(status) == AdminRefusal::FatalCommand).then(|| status.message())
 }
 
 /// Returns how long this failure may last in a cell that gets past fatal commands.
@@ -153,44 +118,4 @@ fn print_version(cell: &Cell, format: Format, now: ClusterVersionResponse) -> an
         || table(&["CELL", "CLUSTER VERSION", "HELD"], &[row]),
         || json!({ "cell": cell.name, "cluster_version": now.version, "held": now.is_held }),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use tenure_admin_api::reason::RefusalReason;
-    use tonic::Status;
-
-    use super::*;
-
-    fn refusal(reason: RefusalReason, text: &str) -> CellsError {
-        CellsError::Call { cell: "west".to_string(), status: reason.attach(&Status::unavailable(text)) }
-    }
-
-    /// Returns after how many seconds the downgrade gives up, if it meets one failure a second.
-    fn seconds_waited(failure_at: impl Fn(u64) -> CellsError) -> Option<u64> {
-        let began_at = Instant::now();
-        let mut outage = Outage::since(began_at);
-        (0..3600).find(|&second| !outage.may_end(&failure_at(second), began_at + Duration::from_secs(second)))
-    }
-
-    #[test]
-    fn the_wait_lasts_while_the_cell_comes_to_further_fatal_commands() {
-        let failure_at = |second: u64| match second {
-            0..=600 if second.is_multiple_of(60) => refusal(RefusalReason::FatalCommand, &format!("entry {second}")),
-            _ => refusal(RefusalReason::Other, "no leader"),
-        };
-        assert_eq!(seconds_waited(failure_at), Some(690));
-    }
-
-    #[test]
-    fn members_that_stay_before_different_commands_are_no_progress() {
-        let failure_at = |second: u64| refusal(RefusalReason::FatalCommand, &format!("entry {}", second % 2));
-        assert_eq!(seconds_waited(failure_at), Some(91));
-    }
-
-    #[test]
-    fn other_changing_words_are_no_progress() {
-        let failure_at = |second: u64| refusal(RefusalReason::Other, &format!("stalled for {second} s"));
-        assert_eq!(seconds_waited(failure_at), Some(90));
-    }
 }
