@@ -16,8 +16,13 @@ use tokio::time::{Instant, sleep};
 use crate::commands::print::print_as;
 use crate::target::Target;
 
-/// Longest wait for a cell that gets past the fatal commands of its tenants.
-const OUTAGE_MAX: Duration = Duration::from_secs(90);
+/// Longest wait for a cell that gets past the fatal commands of its tenants. Each tenant takes
+/// about a second, and all of them may meet one bug. The members cannot report their progress,
+/// because they may end before they answer.
+const OUTAGE_MAX: Duration = Duration::from_secs(900);
+
+/// Longest wait for a cell in which no member accepts a connection.
+const SILENCE_MAX: Duration = Duration::from_secs(90);
 
 /// Longest wait for a member that restarts, while the others serve.
 const RESTART_MAX: Duration = Duration::from_secs(10);
@@ -55,7 +60,7 @@ pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) 
 /// Returns how long this failure may last in a cell that gets past fatal commands.
 fn wait_for(failure: &CellsError) -> Option<Duration> {
     if failure.kind() == FailureKind::Unavailable {
-        return Some(OUTAGE_MAX);
+        return Some(if failure.status().is_some() { OUTAGE_MAX } else { SILENCE_MAX });
     }
     let refusal = AdminRefusal::of(failure.status()?);
     if refusal == AdminRefusal::SilentMember { Some(RESTART_MAX) } else { None }
@@ -118,4 +123,26 @@ fn print_version(cell: &Cell, format: Format, now: ClusterVersionResponse) -> an
         || table(&["CELL", "CLUSTER VERSION", "HELD"], &[row]),
         || json!({ "cell": cell.name, "cluster_version": now.version, "held": now.is_held }),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use tenure_provisioner::connect::ConnectError;
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn only_a_cell_with_a_running_member_gets_the_long_wait() {
+        let answered = |status| CellsError::Call { cell: "west".to_string(), status };
+        assert_eq!(wait_for(&answered(Status::unknown("transport error"))), Some(OUTAGE_MAX));
+        assert_eq!(wait_for(&answered(Status::unavailable("no leader"))), Some(OUTAGE_MAX));
+        assert_eq!(wait_for(&answered(Status::permission_denied("no administrator"))), None);
+
+        let kind = Some(ErrorKind::ConnectionRefused);
+        let error = ConnectError::Transport { endpoint: String::new(), error: String::new(), kind };
+        assert_eq!(wait_for(&CellsError::Unreachable { cell: "west".to_string(), error }), Some(SILENCE_MAX));
+    }
 }
