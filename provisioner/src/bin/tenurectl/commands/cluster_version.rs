@@ -21,7 +21,7 @@ use crate::target::Target;
 /// because they may end before they answer.
 const OUTAGE_MAX: Duration = Duration::from_secs(900);
 
-/// Longest wait for a cell in which no member accepts a connection.
+/// Longest wait for a cell whose members all refuse the connection, or hang.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 
 /// Longest wait for a member that restarts, while the others serve.
