@@ -122,7 +122,8 @@ func (r *report) write(to io.Writer) {
 	fmt.Fprintln(to, "\nWhat failed:")
 	// Inner tests come first, because their messages have the reason.
 	slices.SortStableFunc(r.failed, func(a, b string) int { return strings.Count(b, "/") - strings.Count(a, "/") })
-	for _, test := range slices.Compact(r.failed) {
+	r.failed = slices.Compact(r.failed)
+	for _, test := range r.failed {
 		lines := r.said[test]
 		fmt.Fprintln(to, test)
 		if more := len(lines) - reportMessages*reportLines; more > 0 {
@@ -132,7 +133,21 @@ func (r *report) write(to io.Writer) {
 			fmt.Fprintln(to, line)
 		}
 	}
+
+	r.writeHeadings(to)
 	for _, line := range r.panicked {
 		fmt.Fprintln(to, line)
+	}
+}
+
+// writeHeadings repeats the first line of each message. The servers' logs are messages too, and can
+// push the reason out of the part of the output that is kept.
+func (r *report) writeHeadings(to io.Writer) {
+	for _, test := range slices.Backward(r.failed) {
+		headings := slices.DeleteFunc(slices.Clone(r.said[test]), func(line string) bool { return !testSaid.MatchString(line) })
+		fmt.Fprintln(to, "In short, "+test+":")
+		for _, heading := range headings[:min(len(headings), reportMessages)] {
+			fmt.Fprintln(to, heading)
+		}
 	}
 }
