@@ -127,10 +127,8 @@ func (c customer) eraseUnseen(plane *clientv3.Client) int64 {
 func (c customer) obey(word string) { c.obeyCondition("Ready", word) }
 
 func (c customer) obeyCondition(condition, word string) {
-	message := `.status.conditions[?(@.type=="` + condition + `")].message`
-	command := "kubectl [^;]*" + word + "[^;]*"
-	c.awaitField("tenant/shop", message, command)
-	c.sh("%s", regexp.MustCompile(command).FindString(c.field("tenant/shop", message)))
+	c.t.Helper()
+	c.sh("%s", c.awaitAdvice("tenant/shop", condition, "kubectl [^;]*"+word+"[^;]*"))
 
 	// Flux would remove these fields.
 	managers := c.sh("kubectl get tenant shop --ignore-not-found --show-managed-fields -o jsonpath='{..manager}'")
@@ -267,8 +265,7 @@ func TestMigratedCustomerIsFollowed(t *testing.T) {
 
 	// The same customer comes back.
 	c.migrateAndLeave()
-	message := c.field("tenant/shop", `.status.conditions[?(@.type=="Ready")].message`)
-	c.sh("%s", regexp.MustCompile("tenurectl [^;]*").FindString(message))
+	c.sh("%s", c.awaitAdvice("tenant/shop", "Ready", "tenurectl [^;]*"))
 	c.awaitDataStore("shop", true)
 	harness.Equal(t, "the CA", must(c.secret("default", "shop-ca"))["ca.crt"], "first-ca")
 	harness.Equal(t, "keys", c.keys(c.dataStore("shop").root, "/shop/"), shopSystem)

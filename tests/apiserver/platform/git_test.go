@@ -2,7 +2,6 @@ package platform
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -107,8 +106,7 @@ func sourceThatStays(c *cluster) {
 	second := remove()
 
 	c.tenant("twice", spec, "SourceUsed")
-	message := c.field("tenant/twice", `.status.conditions[?(@.type=="Ready")].message`)
-	c.sh("%s", regexp.MustCompile("tenurectl [^;]*").FindString(message))
+	c.sh("%s", c.awaitAdvice("tenant/twice", "Ready", "tenurectl [^;]*"))
 	c.awaitReason("tenant/twice", "Ready", "Active")
 	harness.Equal(c.t, "the undeleted keys", c.keys(c.etcd("twice"), ""), "first later")
 

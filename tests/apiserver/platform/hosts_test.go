@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -68,8 +67,8 @@ func planeComesBack(c *cluster) {
 	}
 	// The imitation's kind has no subresource.
 	obey := func(tenant string) {
-		message := c.field("tenant/"+tenant, `.status.conditions[?(@.type=="Ready")].message`)
-		c.sh("%s", strings.Replace(regexp.MustCompile("kubectl .*").FindString(message), "--subresource=status", "", 1))
+		command := c.awaitAdvice("tenant/"+tenant, "Ready", "kubectl .*")
+		c.sh("%s", strings.Replace(command, "--subresource=status", "", 1))
 	}
 	c.tenant("shop", "kamaji: {dataStoreName: shop}", "Active")
 	create("shop", "dataStore: shop")

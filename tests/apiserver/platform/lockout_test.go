@@ -95,8 +95,8 @@ func TestCellSparesClients(t *testing.T) {
 	// A person confirms the first stage too early.
 	confirm := func(stage string) {
 		const path = `.status.conditions[?(@.type=="ReplacingCa")]['reason','message']`
-		m.awaitField("cell/main", path, "^"+stage+" .*no pod mounts")
-		m.sh("%s", regexp.MustCompile("kubectl [^;]*").FindString(m.field("cell/main", path)))
+		said := m.awaitField("cell/main", path, "^"+stage+" .*no pod mounts")
+		m.sh("%s", regexp.MustCompile("kubectl [^;]*").FindString(said))
 	}
 	harness.Await(t, "an age that clocks do not explain", func() bool { return time.Since(started) > 4*time.Second })
 	m.sh(`cd; tenurectl cell init --out next --member m=127.0.0.1

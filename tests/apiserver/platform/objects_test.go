@@ -156,15 +156,24 @@ func (c *cluster) field(object, path string) string {
 	return value
 }
 
-// awaitField waits until a field matches a pattern.
-func (c *cluster) awaitField(object, path, pattern string) {
+// awaitField waits until a field matches a pattern, and returns the field as it was then.
+func (c *cluster) awaitField(object, path, pattern string) (value string) {
 	c.t.Helper()
-	c.eventually(func() error {
-		if value, err := c.get(object, path); err != nil || !regexp.MustCompile(pattern).MatchString(value) {
+	c.eventually(func() (err error) {
+		if value, err = c.get(object, path); err != nil || !regexp.MustCompile(pattern).MatchString(value) {
 			return fmt.Errorf("%s of %s: want %q, got %q, %v", path, object, pattern, value, err)
 		}
 		return nil
 	})
+	return value
+}
+
+// awaitAdvice waits until a condition's message has a command of this pattern, and returns the
+// command. A second read could find another message, because each look of the operator writes one.
+func (c *cluster) awaitAdvice(object, condition, command string) string {
+	c.t.Helper()
+	message := c.awaitField(object, `.status.conditions[?(@.type=="`+condition+`")].message`, command)
+	return regexp.MustCompile(command).FindString(message)
 }
 
 // awaitReason waits for a condition that tells of the object's present spec.

@@ -3,7 +3,6 @@ package platform
 import (
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -170,7 +169,7 @@ func TestLostTenantInABackup(t *testing.T) {
 	harness.Equal(t, "keys out of the lost cell's folder", c.keys(c.etcd("copy"), ""), "order")
 
 	// The folder is given up, and then wanted after all.
-	c.sh("%s", regexp.MustCompile("kubectl annotate .*").FindString(c.field("tenant/shop", `.status.conditions[?(@.type=="Ready")].message`)))
+	c.sh("%s", c.awaitAdvice("tenant/shop", "Ready", "kubectl annotate .*"))
 	c.tenant("shop", "deletionPolicy: Delete", "Active")
 	c.sh("kubectl delete tenant shop --cascade=foreground; kubectl annotate cell west tenure.dev/given-up-folders-")
 	c.tenant("shop", "", "Lost")
