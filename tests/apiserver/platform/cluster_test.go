@@ -145,6 +145,12 @@ func (c *cluster) start(path string, args ...string) (kill func()) {
 	return kill
 }
 
+// runOperator starts an operator outside a pod. No kubelet starts that operator again, so its Lease
+// must outlast a busy machine.
+func (c *cluster) runOperator(flags ...string) (kill func()) {
+	return c.start(harness.Built(c.t, "tenure-operator"), append(flags, "--lease-seconds=120")...)
+}
+
 // lastWords returns as much of a log as a kubelet puts into a pod's status.
 func lastWords(path string) string {
 	log, _ := os.ReadFile(path)

@@ -47,7 +47,7 @@ func startHost(in *cluster, cellFlags string) customer {
 
 func (c customer) startOperator() (kill func()) {
 	c.sh("kubectl -n platform delete leases --all")
-	return c.start(harness.Built(c.t, "tenure-operator"), "--namespace=platform", "--resync-seconds=1")
+	return c.runOperator("--namespace=platform", "--resync-seconds=1")
 }
 
 // sealWith gives the operator a key for each of these digits. All other keys are lost.

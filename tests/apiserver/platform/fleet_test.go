@@ -68,7 +68,7 @@ func TestFiftyTenants(t *testing.T) {
 			var running []func()
 			for _, namespace := range namespaces {
 				_ = c.core.CoordinationV1().Leases(namespace).Delete(t.Context(), "tenure-operator", metav1.DeleteOptions{})
-				running = append(running, c.start(harness.Built(t, "tenure-operator"), "--namespace", namespace))
+				running = append(running, c.runOperator("--namespace", namespace))
 			}
 			// Lives grow, so that the work ends on any machine.
 			life += life / 4
@@ -137,7 +137,7 @@ func TestFiftyTenants(t *testing.T) {
 
 	// An object of an earlier one's name adopts its data, and another one may copy it.
 	c.sh("kubectl -n one delete leases --all")
-	c.start(harness.Built(t, "tenure-operator"), "--namespace", "one")
+	c.runOperator("--namespace", "one")
 	c.tenant("t0", "", "Active")
 	harness.Equal(t, "keys of the new t0", c.keys(c.etcd("t0"), "own/"), "own/t0")
 	c.tenant("again", fmt.Sprintf("cell: %s, source: {nameInCell: %s}", left["t2"].Cell, left["t2"].Name), "Active")
@@ -154,7 +154,7 @@ func TestDrain(t *testing.T) {
 	c.awaitDefinitions()
 	start := func() func() {
 		_ = c.core.CoordinationV1().Leases("drain").Delete(t.Context(), "tenure-operator", metav1.DeleteOptions{})
-		return c.start(harness.Built(t, "tenure-operator"), "--namespace=drain", "--resync-seconds=3")
+		return c.runOperator("--namespace=drain", "--resync-seconds=3")
 	}
 	kill := start()
 	c.externalCell("west", "drain")

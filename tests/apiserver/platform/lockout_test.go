@@ -30,7 +30,7 @@ func TestMoveSparesClients(t *testing.T) {
 	c := startCluster(t)
 	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace spared`)
 	c.awaitDefinitions()
-	c.start(harness.Built(t, "tenure-operator"), "--namespace=spared", "--resync-seconds=2")
+	c.runOperator("--namespace=spared", "--resync-seconds=2")
 	for _, cell := range []string{"west", "east"} {
 		c.externalCell(cell, "spared")
 		c.setCell(cell, `"allowMoves": true`)
@@ -115,7 +115,7 @@ func TestTenantTellsOfLostClients(t *testing.T) {
 	c := startCluster(t)
 	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace deserted`)
 	c.awaitDefinitions()
-	c.start(harness.Built(t, "tenure-operator"), "--namespace=deserted", "--resync-seconds=2")
+	c.runOperator("--namespace=deserted", "--resync-seconds=2")
 	c.externalCell("west", "deserted")
 	c.tenant("left", "cell: west", "Active")
 

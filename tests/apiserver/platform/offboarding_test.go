@@ -156,7 +156,7 @@ func TestSleepIsSeenWithoutAResync(t *testing.T) {
 	c, _ := startBackedUp(t)
 	c.stopOperator()
 	c.sh("kubectl -n platform delete leases --all")
-	c.start(harness.Built(t, "tenure-operator"), "--namespace=platform", "--resync-seconds=3600")
+	c.runOperator("--namespace=platform", "--resync-seconds=3600")
 	c.startPod()
 	c.makePodReady()
 

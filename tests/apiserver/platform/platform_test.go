@@ -102,7 +102,7 @@ func TestCellsThatAreDown(t *testing.T) {
 	c.awaitDefinitions()
 	start := func() func() {
 		c.sh("kubectl -n down delete leases --all")
-		return c.start(harness.Built(t, "tenure-operator"), "--namespace=down", "--resync-seconds=2")
+		return c.runOperator("--namespace=down", "--resync-seconds=2")
 	}
 	stop := start()
 	c.externalCell("west", "down")

@@ -149,7 +149,7 @@ func TestLostTenantInABackup(t *testing.T) {
 	c.awaitDefinitions()
 	backup := "--backup file://$HOME/store --backup-key-file $HOME/backup.key"
 	loseEast := c.externalCellWith(backup, "east", "lost-cell")
-	stop := c.start(harness.Built(t, "tenure-operator"), "--namespace=lost-cell")
+	stop := c.runOperator("--namespace=lost-cell")
 	c.tenant("shop", "", "Active")
 	revision := c.put(c.etcd("shop"), "order")
 	name := c.field("tenant/shop", ".status.nameInCell")
@@ -161,7 +161,7 @@ func TestLostTenantInABackup(t *testing.T) {
 		kubectl -n lost-cell delete configmaps,leases --all; rm -r ~/.config/tenure*`)
 
 	c.externalCellWith(backup, "west", "lost-cell")
-	c.start(harness.Built(t, "tenure-operator"), "--namespace=lost-cell")
+	c.runOperator("--namespace=lost-cell")
 	c.apply(object("Tenant", "shop", ""))
 	c.awaitProblem("tenant/shop", "Lost", "tenurectl tenant undelete "+name+" --cell west")
 	c.tenant("other", "", "Active")
@@ -192,7 +192,7 @@ func TestSourcesOfOtherCells(t *testing.T) {
 	}
 	startOperator := func() func() {
 		c.sh("kubectl -n apart delete leases --all")
-		return c.start(harness.Built(t, "tenure-operator"), "--namespace=apart", "--resync-seconds=2")
+		return c.runOperator("--namespace=apart", "--resync-seconds=2")
 	}
 	startCell("east")
 	killWest, stop := startCell("west"), startOperator()

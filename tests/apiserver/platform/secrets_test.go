@@ -141,7 +141,7 @@ func TestSealingKeyIsLost(t *testing.T) {
 	c.sh("kubectl -n platform delete leases --all")
 	c.loseSealingKeys()
 	metrics := harness.FreeAddress(t)
-	c.start(harness.Built(t, "tenure-operator"), "--namespace=platform", "--resync-seconds=1", "--listen="+metrics)
+	c.runOperator("--namespace=platform", "--resync-seconds=1", "--listen="+metrics)
 
 	c.awaitReason("tenant/shop", "SecretsSaved", "SecretNotFound")
 	c.awaitUnsavedInCheck(true)
