@@ -13,11 +13,12 @@ const AGAIN: &str = "it may be done or not: give the command again, which does n
 const ADMINISTRATORS: &str = "it wants an administrator's certificate (URI tenure://admin) for --cert and --key, or its socket file \
                               on its own machine";
 
-/// Advice for a connection that the other end closed. It may be no member at all. Which error a
-/// refused client sees depends on whether the alert of the member or the first bytes of the client
-/// come first.
-const HUNG_UP: &str = "the connection broke: is it a member's admin API, and --cert an administrator's certificate (URI \
-                       tenure://admin)? The member's log says whom it refused";
+/// Advice for a connection that the other end closed. That may be a member that has ended, or no
+/// member at all. Which error a refused client sees depends on whether the alert of the member or
+/// the first bytes of the client come first.
+const HUNG_UP: &str = "the connection broke: the member may have ended just then. If not, is it a member's admin API, \
+                       and --cert an administrator's certificate (URI tenure://admin)? The member's log says why it \
+                       ended, or whom it refused";
 
 /// Advice for a connection that has worked.
 const BROKE: &str = "the connection broke, so it may be done or not: give the command again, which does no harm";
@@ -297,6 +298,7 @@ mod tests {
         let broken = || Status::unknown("transport error");
         assert_eq!(told(&of_first_call(broken())).matches("the connection broke").count(), 1);
         assert!(told(&of_first_call(broken())).contains("administrator's certificate"));
+        assert!(told(&of_first_call(broken())).contains("may have ended"));
         assert!(!told(&broken()).contains("certificate"));
     }
 
