@@ -49,7 +49,8 @@ pub async fn ask(members: &Members, wanted: VersionCall) -> Result<Option<Cluste
             VersionCall::Downgrade(version) => {
                 // A member that has gone back already would take its own release before.
                 let version = version.or(Some(Rules::OF_RELEASE_BEFORE.number()));
-                retry!(member.downgrade_cell(api::DowngradeCellRequest { version }))
+                // The caller repeats this call, and says meanwhile what it waits for.
+                call!(member.downgrade_cell(api::DowngradeCellRequest { version }))
             }
         };
 

@@ -2,7 +2,8 @@
 //! runs the older release.
 
 use std::fs::File;
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
@@ -15,14 +16,18 @@ use crate::upgrade::unpack;
 
 const HOLD: &str = "--hold-cluster-version=true";
 
-/// Returns what the command prints, and its messages.
-pub(super) fn tenurectl(member: &Member, command: &str) -> (Value, String) {
-    let output = Command::new(program("tenurectl"))
+fn command_at(member: &Member, words: &str) -> Command {
+    let mut command = Command::new(program("tenurectl"));
+    command
         .env("HOME", &member.data_dir)
         .arg(format!("--endpoint=unix:{}", member.data_dir.join("admin.sock").display()))
-        .args(command.split(' ').chain(["-o", "json"]))
-        .output()
-        .unwrap();
+        .args(words.split(' ').chain(["-o", "json"]));
+    command
+}
+
+/// Returns what the command prints, and its messages.
+pub(super) fn tenurectl(member: &Member, command: &str) -> (Value, String) {
+    let output = command_at(member, command).output().unwrap();
     (serde_json::from_slice(&output.stdout).unwrap_or_default(), String::from_utf8(output.stderr).unwrap())
 }
 
@@ -91,6 +96,26 @@ async fn a_downgrade_names_a_tenant_that_an_older_tenurectl_would_open() {
     let (_, said) = tenurectl(member, "cell downgrade");
     assert!(said.contains("an etcd has taken over from \"acme\"") && !said.contains("\"other\""), "{said}");
     assert!(said.contains("now restart the members"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_downgrade_names_a_lost_majority_and_goes_on_when_it_is_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new("http", 3, dir.path(), &[]);
+    cluster.start_all();
+    let [first, others @ ..] = &mut cluster.members[..] else { unreachable!() };
+    reaches(first, Rules::NEWEST).await;
+    others.iter_mut().for_each(Member::kill);
+
+    let mut downgrade = command_at(first, "cell downgrade").stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(downgrade.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let cause = lines.next().unwrap();
+    assert!(cause.contains("majority lost: 1 of 3 answer: start the members that are down"), "{cause}");
+
+    others.iter_mut().for_each(Member::start);
+    let last = lines.last().unwrap();
+    assert!(last.ends_with("with the older release, one at a time"), "{last}");
+    assert!(downgrade.wait().unwrap().success());
 }
 
 #[tokio::test(flavor = "multi_thread")]

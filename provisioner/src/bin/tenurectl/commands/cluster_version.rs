@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::json;
-use tenure_admin_api::v1::{ClusterVersionResponse, Tenant};
+use tenure_admin_api::v1::{CellProblem, ClusterVersionResponse, Tenant};
+use tenure_provisioner::advice;
 use tenure_provisioner::cells::{Cell, CellsError};
 use tenure_provisioner::fleet::cluster_version::{VersionCall, ask};
 use tenure_provisioner::fleet::hosted::{has_fallen_back, stopped_because};
@@ -27,6 +28,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(90);
 /// Longest wait for a member that restarts, while the others serve.
 const RESTART_MAX: Duration = Duration::from_secs(10);
 
+/// A further cause of the wait is printed once it has lasted so long. Causes that pass sooner need
+/// no person, and each of hundreds of fatal commands is such a cause.
+const LASTING: Duration = Duration::from_secs(5);
+
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<()> {
@@ -39,46 +44,99 @@ pub(super) async fn finalize(target: &Target, format: Format) -> anyhow::Result<
 pub(super) async fn downgrade(target: &Target, format: Format, to: Option<u32>) -> anyhow::Result<()> {
     let cell = target.only_chosen().await?;
     let began_at = Instant::now();
-    let mut longest_wait = Duration::ZERO;
+    let mut waiting = Waiting::default();
     loop {
         let Err(error) = downgrade_now(&cell, format, to).await else { return Ok(()) };
-        let Some(cause) = error.downcast_ref::<CellsError>() else { return Err(error) };
+        let Some(failure) = error.downcast_ref::<CellsError>() else { return Err(error) };
+        let Some(wait) = wait_for(failure) else { return Err(error) };
 
-        let Some(wait) = wait_for(cause) else { return Err(error) };
-        if wait > longest_wait {
-            eprintln!("tenurectl: wait up to {} s: {cause}", wait.as_secs());
-            longest_wait = wait;
+        let cause = cause_of(&cell, failure).await;
+        let elapsed = began_at.elapsed();
+        let notice = waiting.note(cause, wait, elapsed);
+        if elapsed >= waiting.longest {
+            return Err(error);
         }
 
-        if began_at.elapsed() >= longest_wait {
-            return Err(error);
+        if let Some(notice) = notice {
+            eprintln!("tenurectl: {notice}");
         }
         sleep(PAUSE).await;
     }
 }
 
+/// What the failed attempts of one downgrade have shown. Times count from the first attempt.
+#[derive(Default)]
+struct Waiting {
+    longest: Duration,
+    cause: String,
+    cause_since: Duration,
+    printed_cause: String,
+}
+
+impl Waiting {
+    /// Records a failed attempt. Returns a line if the wait has become longer, or has another cause
+    /// that lasts. An example is a member that stays down after the outage.
+    fn note(&mut self, cause: String, wait: Duration, elapsed: Duration) -> Option<String> {
+        if cause != self.cause {
+            self.cause = cause;
+            self.cause_since = elapsed;
+        }
+
+        let has_lasted = elapsed >= self.cause_since + LASTING;
+        let is_news = wait > self.longest || has_lasted && self.cause != self.printed_cause;
+        self.longest = self.longest.max(wait);
+        if !is_news {
+            return None;
+        }
+
+        self.printed_cause.clone_from(&self.cause);
+        let seconds_left = self.longest.as_secs().saturating_sub(elapsed.as_secs());
+        Some(format!("wait up to {seconds_left} s: {}", self.cause))
+    }
+}
+
 /// Returns how long this failure may last in a cell that gets past fatal commands.
 fn wait_for(failure: &CellsError) -> Option<Duration> {
+    if failure.is_retryable() {
+        return Some(OUTAGE_MAX);
+    }
     if failure.kind() == FailureKind::Unavailable {
-        return Some(if failure.status().is_some() { OUTAGE_MAX } else { SILENCE_MAX });
+        return Some(SILENCE_MAX);
     }
     let refusal = AdminRefusal::of(failure.status()?);
     if refusal == AdminRefusal::SilentMember { Some(RESTART_MAX) } else { None }
 }
 
+/// Returns the cause of a failure. A member without a majority only says that its time has run out.
+async fn cause_of(cell: &Cell, failure: &CellsError) -> String {
+    match cell.status_with_problems().await {
+        Ok((status, CellProblem::MajorityLost, _)) => {
+            format!("cell {:?}: {}: {}", cell.name, status.problem, advice::MAJORITY_LOST)
+        }
+        Ok(_) | Err(_) => failure.to_string(),
+    }
+}
+
 async fn downgrade_now(cell: &Cell, format: Format, to: Option<u32>) -> anyhow::Result<()> {
     let mut members = match Members::of(cell).await {
-        Ok(members) => members,
+        Ok(members) => {
+            change(cell, &members, format, VersionCall::Downgrade(to)).await?;
+            members
+        }
         // A member answers, and does not serve. It may wait before a fatal command.
         Err(error) if error.is_retryable() => {
             print_version(cell, format, blockage::downgrade(cell, to).await?)?;
-            eprintln!("tenurectl: now restart the members with the older release");
-            return Ok(());
+
+            // The outage may have ended during that call.
+            let Ok(members) = Members::of(cell).await else {
+                eprintln!("tenurectl: now restart the members with the older release");
+                return Ok(());
+            };
+            members
         }
         Err(error) => return Err(error.into()),
     };
 
-    change(cell, &members, format, VersionCall::Downgrade(to)).await?;
     // The version is lowered, whether or not the cell answers once more.
     match members.tenants().await {
         Ok(tenants) => tenants.iter().for_each(warn_of_unknown_state),
@@ -135,8 +193,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_longer_wait_and_a_lasting_cause_are_printed_once() {
+        let mut waiting = Waiting::default();
+        let mut said = Vec::new();
+        let mut fail = |second, cause: &str, wait| {
+            said.extend(waiting.note(cause.to_string(), wait, Duration::from_secs(second)));
+        };
+
+        fail(0, "refused", SILENCE_MAX);
+        for second in 1..100 {
+            fail(second, &format!("entry {second}"), OUTAGE_MAX);
+        }
+        for second in 100..200 {
+            fail(second, "m3 is down", RESTART_MAX);
+        }
+
+        assert_eq!(said, ["wait up to 90 s: refused", "wait up to 899 s: entry 1", "wait up to 795 s: m3 is down"]);
+    }
+
+    #[test]
     fn only_a_cell_with_a_running_member_gets_the_long_wait() {
         let answered = |status| CellsError::Call { cell: "west".to_string(), status };
+        assert_eq!(wait_for(&answered(Status::internal("h2 protocol error"))), Some(OUTAGE_MAX));
         assert_eq!(wait_for(&answered(Status::unknown("transport error"))), Some(OUTAGE_MAX));
         assert_eq!(wait_for(&answered(Status::unavailable("no leader"))), Some(OUTAGE_MAX));
         assert_eq!(wait_for(&answered(Status::permission_denied("no administrator"))), None);
