@@ -114,6 +114,10 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// agingMax control planes of a process write their history at once. Tenants share one pace for
+// large transactions, so with hundreds at once some of those would wait until their timeout.
+const agingMax = 20
+
 // serveLoad is the process of control planes. It answers each line of its input with a window.
 func serveLoad(encoded string) {
 	var s loadSettings
@@ -125,9 +129,10 @@ func serveLoad(encoded string) {
 		all.Go(func() { few <- true; planes[i] = startPlane(p, at); <-few })
 	}
 	all.Wait()
+	aging := make(chan bool, agingMax)
 	for i, pl := range planes {
 		if s.IsAged {
-			all.Go(func() { pl.age(offset(s.First + i)) })
+			all.Go(func() { aging <- true; pl.age(offset(s.First + i)); <-aging })
 		}
 	}
 	all.Wait()
