@@ -57,10 +57,14 @@ impl TenantScope<'_> {
     }
 
     /// Everything that can refuse the tenant comes before the status, because that is for good.
+    /// Places nothing if the survey is outdated, so that the next one decides.
     pub(super) async fn place(&mut self, survey: &TenantSurvey, cell: String) -> Result<(), Problem> {
         limits_of(&self.object.spec.limits)?;
         source::check_unused(&self.object, survey.fleet()).await?;
         source::find(self.operator, &self.object, &mut survey.answer(&cell)?.0).await?;
+        if survey.has_missed_tenant(&self.object).await? {
+            return Ok(());
+        }
 
         self.status.cell = Some(cell);
         self.status.adopted = Some(false);

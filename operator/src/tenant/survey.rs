@@ -192,6 +192,20 @@ impl TenantSurvey {
         Ok(())
     }
 
+    /// Asks the cells again, and returns whether one has got a tenant with the object's labels.
+    ///
+    /// The backups are asked after the cells, and tell only of tenants that no cell serves. So a
+    /// tenant that is undeleted between the two questions is in neither answer.
+    pub(super) async fn has_missed_tenant(&self, object: &TenantObject) -> Result<bool, Problem> {
+        for (link, seen) in self.answers.values() {
+            let (_, present) = ask_member(object, link.clone()).await?;
+            if present.iter().any(|tenant| seen.iter().all(|earlier| earlier.name != tenant.name)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns a cell that has answered, and the tenant in it.
     pub(super) fn answer(&self, cell: &str) -> Result<(CellLink, Option<api::Tenant>), Problem> {
         if let Some((link, tenants)) = self.answers.get(cell) {

@@ -35,10 +35,12 @@ spec:
 
 // TestFromGit treats objects as the tools do that apply them from Git.
 func TestFromGit(t *testing.T) {
-	c := startCustomer(startCluster(t), "--backup-interval 1s --backup file://"+t.TempDir()+" --backup-key-file "+harness.File(t, strings.Repeat("5a", 32)))
+	cluster := startCluster(t)
+	relay := cluster.startRelay()
+	c := startCustomer(cluster, "--backup-interval 1s --backup file://"+t.TempDir()+" --backup-key-file "+harness.File(t, strings.Repeat("5a", 32)))
 	t.Run("PagesManifests", func(t *testing.T) { pagesManifests(c.on(t)) })
 	t.Run("PrunedTenant", func(t *testing.T) { prunedTenant(customer{cluster: c.on(t)}) })
-	t.Run("SourceThatStays", func(t *testing.T) { sourceThatStays(c.on(t)) })
+	t.Run("SourceThatStays", func(t *testing.T) { sourceThatStays(c.on(t), relay) })
 	t.Run("SourceThatGoes", func(t *testing.T) { sourceThatGoes(c.on(t)) })
 }
 
@@ -91,7 +93,7 @@ func prunedTenant(c customer) {
 }
 
 // sourceThatStays deletes a Tenant twice, while the source of its first return stays in Git.
-func sourceThatStays(c *cluster) {
+func sourceThatStays(c *cluster, relay *relay) {
 	remove := func() (name string) {
 		name = c.field("tenant/twice", ".status.nameInCell")
 		c.await("", "tenurectl backup verify %s >&2", name)
@@ -106,8 +108,9 @@ func sourceThatStays(c *cluster) {
 	second := remove()
 
 	c.tenant("twice", spec, "SourceUsed")
-	c.sh("%s", c.awaitAdvice("tenant/twice", "Ready", "tenurectl [^;]*"))
+	relay.duringSurvey(c, "twice", c.awaitAdvice("tenant/twice", "Ready", "tenurectl [^;]*"))
 	c.awaitReason("tenant/twice", "Ready", "Active")
+	harness.Equal(c.t, "the tenant", c.field("tenant/twice", ".status.nameInCell"), second)
 	harness.Equal(c.t, "the undeleted keys", c.keys(c.etcd("twice"), ""), "first later")
 
 	// The annotation counts for one deletion.

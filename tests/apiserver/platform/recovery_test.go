@@ -161,7 +161,8 @@ func TestLostTenantInABackup(t *testing.T) {
 		kubectl -n lost-cell delete configmaps,leases --all; rm -r ~/.config/tenure*`)
 
 	c.externalCellWith(backup, "west", "lost-cell")
-	c.runOperator("--namespace=lost-cell")
+	relay := c.startRelay()
+	c.runOperator("--namespace=lost-cell", "--resync-seconds=1")
 	c.apply(object("Tenant", "shop", ""))
 	c.awaitProblem("tenant/shop", "Lost", "tenurectl tenant undelete "+name+" --cell west")
 	c.tenant("other", "", "Active")
@@ -174,8 +175,9 @@ func TestLostTenantInABackup(t *testing.T) {
 	c.sh("kubectl delete tenant shop --cascade=foreground; kubectl annotate cell west tenure.dev/given-up-folders-")
 	c.tenant("shop", "", "Lost")
 
-	c.sh("tenurectl tenant undelete %s --cell west", name)
+	relay.duringSurvey(c, "shop", "tenurectl tenant undelete "+name+" --cell west")
 	c.awaitReason("tenant/shop", "Ready", "Active")
+	harness.Equal(t, "the tenant", c.field("tenant/shop", ".status.nameInCell"), name)
 	harness.Equal(t, "keys", c.keys(c.etcd("shop"), ""), "order")
 }
 
