@@ -62,7 +62,7 @@ impl TenantScope<'_> {
         limits_of(&self.object.spec.limits)?;
         source::check_unused(&self.object, survey.fleet()).await?;
         source::find(self.operator, &self.object, &mut survey.answer(&cell)?.0).await?;
-        if survey.has_missed_tenant(&self.object).await? {
+        if survey.has_missed_tenant(self.operator, &self.object).await? {
             return Ok(());
         }
 

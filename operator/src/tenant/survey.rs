@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt as _;
@@ -196,9 +196,9 @@ impl TenantSurvey {
     ///
     /// The backups are asked after the cells, and tell only of tenants that no cell serves. So a
     /// tenant that is undeleted between the two questions is in neither answer.
-    pub(super) async fn has_missed_tenant(&self, object: &TenantObject) -> Result<bool, Problem> {
-        for (link, seen) in self.answers.values() {
-            let (_, present) = ask_member(object, link.clone()).await?;
+    pub(super) async fn has_missed_tenant(&self, operator: &Operator, object: &TenantObject) -> Result<bool, Problem> {
+        let answers = try_join_all(self.answers.keys().map(|cell| ask(operator, object, cell))).await?;
+        for ((_, seen), (_, present)) in self.answers.values().zip(answers) {
             if present.iter().any(|tenant| seen.iter().all(|earlier| earlier.name != tenant.name)) {
                 return Ok(true);
             }
