@@ -1,19 +1,26 @@
 //! The tenants that the cells' stores have, and that no cell serves.
 //!
 //! The resolver of a tenant's life reads every folder for that. So new `Tenant`s share one answer.
+//!
+//! Tenants are also created while a cell, a store or a folder does not answer. What that one has
+//! told before counts then, because silence does not mean that the data is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tenure_provisioner::fleet::CellClient;
-use tenure_provisioner::fleet::life::{KnownState, TenantLife, Witnesses};
+use tenure_provisioner::fleet::life::{CellEvidence, Evidence, KnownState, TenantLife, Witnesses};
 use tenure_provisioner::transfer::TransferError;
 use tokio::sync::Mutex;
 
-use crate::api::tenant::TenantObject;
+use crate::api::tenant::{SOURCE_LABEL, TenantObject};
 
 #[derive(Default)]
-pub(crate) struct Unserved(Mutex<Answers>);
+pub(crate) struct Unserved {
+    lost: Mutex<Answers>,
+    /// The tenants that began as the copy of a source.
+    copies: Mutex<LastStates>,
+}
 
 /// What the backups say of one object.
 #[derive(Clone, Debug, Default)]
@@ -33,75 +40,197 @@ struct Answers {
     asked: Option<(Instant, Vec<String>)>,
     /// The cells whose store has answered at some time.
     read: BTreeSet<String>,
-    all: LostTenants,
+    states: LastStates,
+    unread: Option<String>,
+}
+
+/// The last states of some tenants, as the stores have told them so far.
+#[derive(Default)]
+struct LastStates(Vec<ToldState>);
+
+struct ToldState {
+    state: KnownState,
+    /// The cells through which the state's folder was read.
+    readers: Vec<String>,
 }
 
 impl Unserved {
     /// The cells are asked again if they are others than before, or if their answer is older than
     /// `fresh`.
-    pub(crate) async fn of(&self, object: &TenantObject, cells: Vec<CellClient>, fresh: Duration) -> LostTenants {
-        let mut answers = self.0.lock().await;
+    pub(crate) async fn lost(&self, object: &TenantObject, cells: Vec<CellClient>, fresh: Duration) -> LostTenants {
+        let mut answers = self.lost.lock().await;
         let names: Vec<String> = cells.iter().map(|cell| cell.cell.name.clone()).collect();
         if answers.asked.as_ref().is_none_or(|(at, asked)| at.elapsed() > fresh || *asked != names) {
-            let (states, failures) = ask(cells).await;
-            answers.add(&names, states, failures);
+            let (evidence, failures) = ask(cells).await;
+            answers.states.renew(&evidence, TenantLife::unserved);
+            answers.note_failures(&names, failures);
             answers.asked = Some((Instant::now(), names));
         }
 
-        let states = answers.all.states.iter().filter(|state| object.is_named_in(&state.labels()));
-        LostTenants { states: states.cloned().collect(), unread: answers.all.unread.clone() }
+        LostTenants { states: answers.states.of(object), unread: answers.unread.clone() }
+    }
+
+    /// Returns the last states of the copies that earlier objects of this name had. The cells are
+    /// always asked, because a copy may have been deleted a moment ago.
+    pub(crate) async fn copies(
+        &self,
+        object: &TenantObject,
+        cells: Vec<CellClient>,
+    ) -> Result<Vec<KnownState>, TransferError> {
+        let evidence = Witnesses::of_cells(cells).ask::<TransferError>(None).await?;
+
+        let mut copies = self.copies.lock().await;
+        copies.renew(&evidence, ended_copy);
+        Ok(copies.of(object))
     }
 }
 
 impl Answers {
-    /// Tenants are also created while a store is away. Its earlier answer counts then.
-    fn add(&mut self, cells: &[String], mut states: Vec<KnownState>, failures: Failures) {
+    fn note_failures(&mut self, cells: &[String], failures: Failures) {
         if !failures.is_empty() {
             tracing::warn!(?failures, "look for lost tenants in the backups");
-            self.all.states.retain(|old| states.iter().all(|new| new.stay.uid != old.stay.uid));
-            states.append(&mut self.all.states);
         }
 
         self.read.extend(cells.iter().filter(|cell| !failures.contains_key(*cell)).cloned());
-        let unread = failures.into_iter().find(|(cell, _)| !self.read.contains(cell)).map(|(_, why)| why);
-        self.all = LostTenants { states, unread };
+        self.unread = failures.into_iter().find(|(cell, _)| !self.read.contains(cell)).map(|(_, why)| why);
     }
 }
 
-async fn ask(cells: Vec<CellClient>) -> (Vec<KnownState>, Failures) {
+impl LastStates {
+    fn of(&self, object: &TenantObject) -> Vec<KnownState> {
+        let states = self.0.iter().map(|told| &told.state);
+        states.filter(|state| object.is_named_in(&state.labels())).cloned().collect()
+    }
+
+    /// Takes the states that `select` finds in the evidence. An earlier state stays behind them,
+    /// unless the evidence shows what became of it.
+    fn renew<'a, States>(&mut self, evidence: &'a Evidence, select: impl Fn(&TenantLife<'a>) -> States)
+    where
+        States: IntoIterator<Item = KnownState>,
+    {
+        let lives = evidence.lives();
+        self.0.retain(|told| !told.is_asked_again(evidence) && !told.is_outdated(&lives));
+
+        let found = lives.iter().flat_map(select).map(|state| ToldState::new(state, evidence));
+        self.0.splice(..0, found);
+    }
+}
+
+impl ToldState {
+    fn new(state: KnownState, evidence: &Evidence) -> ToldState {
+        let readers = evidence.cells.iter().filter(|cell| cell.read_folders.contains(&state.folder));
+        ToldState { readers: readers.map(|cell| cell.name.clone()).collect(), state }
+    }
+
+    /// Returns whether a store that had the state has answered, for the state's folder too.
+    fn is_asked_again(&self, evidence: &Evidence) -> bool {
+        let has_told_folders = |cell: &CellEvidence| cell.folder.is_some() && cell.unread.is_none();
+        let has_store_answered = self.readers.iter().filter_map(|name| evidence.cell(name)).any(has_told_folders);
+        has_store_answered && evidence.unreadable().all(|folder| folder.name != self.state.folder)
+    }
+
+    /// Returns whether any cell or store knows the tenant at the state's time, or later.
+    fn is_outdated(&self, lives: &[TenantLife<'_>]) -> bool {
+        let same_tenant = lives.iter().filter(|life| life.uid == self.state.stay.uid);
+        let mut states = same_tenant.flat_map(|life| life.served().chain(&life.stays));
+        states.any(|state| state.stay.until_seconds >= self.state.stay.until_seconds)
+    }
+}
+
+/// Returns the last states of a tenant that began as a copy, and that no cell serves.
+fn ended_copy(life: &TenantLife<'_>) -> Vec<KnownState> {
+    if life.served().next().is_some() {
+        return Vec::new();
+    }
+
+    let mut states = life.newest().candidates().to_vec();
+    states.retain(|state| state.labels().contains_key(SOURCE_LABEL));
+    states
+}
+
+async fn ask(cells: Vec<CellClient>) -> (Evidence, Failures) {
     let witnesses = Witnesses::of_cells(cells);
     match witnesses.ask::<TransferError>(None).await {
         Err(error) => {
             let failures = witnesses.cells.iter().map(|cell| (cell.cell.name.clone(), error.to_string()));
-            (Vec::new(), failures.collect())
+            (Evidence::default(), failures.collect())
         }
         Ok(evidence) => {
             let failures =
                 evidence.cells.iter().filter_map(|cell| Some((cell.name.clone(), cell.unread.as_ref()?.to_string())));
-            (evidence.lives().iter().filter_map(TenantLife::unserved).collect(), failures.collect())
+            let failures = failures.collect();
+            (evidence, failures)
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tenure_archive::summary::{FolderSummary, Stay, StayEnd};
+
     use super::*;
 
-    fn state(uid: &str, folder: &str) -> KnownState {
-        let mut state = KnownState { cell: None, folder: folder.into(), stay: Default::default() };
-        state.stay.uid = uid.into();
-        state
+    fn folder(name: &str, uid: &str, end: StayEnd, until_seconds: i64) -> FolderSummary {
+        let stay = Stay { name: uid.into(), uid: uid.into(), end: end.into(), until_seconds, ..Stay::default() };
+        FolderSummary { name: name.into(), stays: vec![stay], until_seconds, ..FolderSummary::default() }
+    }
+
+    /// The folder of a cell that was lost while it served shop.
+    fn old() -> FolderSummary {
+        folder("old", "shop", StayEnd::Open, 100)
+    }
+
+    /// Returns the evidence if only this cell answers, with these folders in its store.
+    fn only(cell: &str, folders: Vec<FolderSummary>) -> Evidence {
+        let read_folders = folders.iter().map(|folder| folder.name.clone()).collect();
+        let cell = CellEvidence { name: cell.into(), folder: Some(cell.into()), read_folders, ..Default::default() };
+        Evidence { cells: vec![cell], folders }
+    }
+
+    /// Returns the folders with lost tenants. These answers follow one of west that has `old`.
+    fn lost_after(answers: &[Evidence]) -> Vec<String> {
+        let mut states = LastStates::default();
+        for evidence in [&only("west", vec![old()])].into_iter().chain(answers) {
+            states.renew(evidence, TenantLife::unserved);
+        }
+        states.0.into_iter().map(|told| told.state.folder).collect()
     }
 
     #[test]
-    fn a_store_that_is_away_counts_with_its_last_answer_and_never_as_empty() {
+    fn a_store_is_waited_for_until_it_has_answered_once() {
         let (mut answers, cells) = (Answers::default(), ["east".to_string(), "west".to_string()]);
         let away = |cell: &str| Failures::from([(cell.to_string(), format!("{cell} is away"))]);
-        answers.add(&cells, vec![state("a", "old"), state("b", "old")], away("west"));
-        assert_eq!(answers.all.unread.as_deref(), Some("west is away"));
-        answers.add(&cells, vec![state("a", "new")], away("east"));
-        assert_eq!((&answers.all.states, &answers.all.unread), (&vec![state("a", "new"), state("b", "old")], &None));
-        answers.add(&cells, Vec::new(), Failures::new());
-        assert_eq!(answers.all.states, []);
+        answers.note_failures(&cells, away("west"));
+        assert_eq!(answers.unread.as_deref(), Some("west is away"));
+        answers.note_failures(&cells, away("east"));
+        assert_eq!(answers.unread, None);
+    }
+
+    #[test]
+    fn a_lost_tenant_counts_while_its_cell_its_store_or_its_folder_does_not_answer() {
+        assert_eq!(lost_after(&[only("east", vec![]), Evidence::default()]), ["old"]);
+
+        let mut without_store = only("west", vec![]);
+        without_store.cells[0].folder = None;
+        assert_eq!(lost_after(&[without_store]), ["old"]);
+
+        let unreadable = FolderSummary { name: "old".into(), unreadable: "timed out".into(), ..Default::default() };
+        assert_eq!(lost_after(&[only("west", vec![unreadable])]), ["old"]);
+    }
+
+    #[test]
+    fn a_lost_tenant_is_forgotten_when_its_store_answers_without_it() {
+        let unreadable = FolderSummary { name: "other".into(), unreadable: "another key".into(), ..Default::default() };
+        assert!(lost_after(&[only("east", vec![]), only("west", vec![unreadable])]).is_empty());
+    }
+
+    #[test]
+    fn another_store_replaces_a_state_only_with_the_same_or_a_later_time() {
+        let lost_beside = |told: FolderSummary| lost_after(&[only("east", vec![told])]);
+
+        assert_eq!(lost_beside(folder("east", "shop", StayEnd::Moved, 50)), ["old"]);
+        assert_eq!(lost_beside(folder("east", "other", StayEnd::Deleted, 200)), ["old"]);
+        assert_eq!(lost_beside(old()), ["old"]);
+        assert!(lost_beside(folder("east", "shop", StayEnd::Deleted, 200)).is_empty());
     }
 }

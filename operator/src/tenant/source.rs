@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use tenure_admin_api::v1 as api;
 use tenure_provisioner::fleet::hosted::is_suspended_by_hand;
-use tenure_provisioner::fleet::life::{KnownState, Witnesses};
+use tenure_provisioner::fleet::life::KnownState;
 use tenure_provisioner::fleet::{CellClient, Residence};
 use tenure_provisioner::output::{moment, shell_word};
 use tenure_provisioner::transfer::backup::{PastHistory, Until};
@@ -49,21 +49,20 @@ pub(super) async fn source_object(operator: &Operator, object: &TenantObject) ->
 
 /// Refuses a source of which an earlier object of this name had a copy, by what the backups know.
 /// The same manifest would otherwise bring back an older state than that copy had at its end.
-pub(super) async fn check_unused(object: &TenantObject, cells: Vec<CellClient>) -> Result<(), Problem> {
+pub(super) async fn check_unused(
+    operator: &Operator,
+    object: &TenantObject,
+    cells: Vec<CellClient>,
+) -> Result<(), Problem> {
     let Some(source) = &object.spec.source else { return Ok(()) };
     let is_fresh_clone = source.tenant.is_some() && source.revision.is_none() && source.time.is_none();
     if is_fresh_clone {
         return Ok(());
     }
 
-    let evidence = Witnesses::of_cells(cells).ask::<TransferError>(None).await?;
-    let ended = evidence.lives().into_iter().filter(|life| life.served().next().is_none());
-    let last_states = ended.flat_map(|life| life.newest().candidates().to_vec());
-    let is_copy = |state: &KnownState| {
-        let labels = state.labels();
-        object.is_named_in(&labels) && labels.get(SOURCE_LABEL) == object.source_hash().as_ref()
-    };
-    let last_copy = last_states.filter(is_copy).max_by_key(|state| (state.stay.until_seconds, state.stay.id));
+    let copies = operator.unserved.copies(object, cells).await?;
+    let of_source = copies.iter().filter(|state| state.labels().get(SOURCE_LABEL) == object.source_hash().as_ref());
+    let last_copy = of_source.max_by_key(|state| (state.stay.until_seconds, state.stay.id));
     let Some(copy) = last_copy else { return Ok(()) };
 
     if object.annotations().get(COPY_AGAIN_ANNOTATION) == Some(&copy.stay.name) {

@@ -60,7 +60,7 @@ impl TenantScope<'_> {
     /// Places nothing if the survey is outdated, so that the next one decides.
     pub(super) async fn place(&mut self, survey: &TenantSurvey, cell: String) -> Result<(), Problem> {
         limits_of(&self.object.spec.limits)?;
-        source::check_unused(&self.object, survey.fleet()).await?;
+        source::check_unused(self.operator, &self.object, survey.fleet()).await?;
         source::find(self.operator, &self.object, &mut survey.answer(&cell)?.0).await?;
         if survey.has_missed_tenant(self.operator, &self.object).await? {
             return Ok(());

@@ -106,7 +106,7 @@ impl TenantSurvey {
             self.facts.deleted_cell = keepers.iter().find(|cell| self.facts.cell(cell).is_none()).cloned();
             self.drop_disowned(object).await?;
             if self.facts.cells.iter().all(|cell| cell.held.is_empty()) {
-                self.facts.unserved = operator.unserved.of(object, self.fleet(), operator.resync).await;
+                self.facts.unserved = operator.unserved.lost(object, self.fleet(), operator.resync).await;
                 if object.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true") {
                     self.facts.unserved.unread = None;
                 }

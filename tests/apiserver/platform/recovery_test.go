@@ -139,6 +139,24 @@ func TestLostCluster(t *testing.T) {
 	m.awaitSettled(3)
 }
 
+// loseCellWithShop leaves nothing but a backup of a cell, whose Tenant shop has the key "order".
+func (c *cluster) loseCellWithShop(backup, namespace string) (name string, revision int64) {
+	c.t.Helper()
+	lose := c.externalCellWith(backup, "gone", namespace)
+	stop := c.runOperator("--namespace=" + namespace)
+	c.tenant("shop", "", "Active")
+	revision = c.put(c.etcd("shop"), "order")
+	name = c.field("tenant/shop", ".status.nameInCell")
+	c.await(fmt.Sprint(revision), "tenurectl backup list %s -o json | jq '.tenants[0].revision'", name)
+
+	stop()
+	lose()
+	c.sh(`kubectl patch cell/gone tenant/shop --type=merge -p '{"metadata": {"finalizers": null}}'
+		kubectl delete cell/gone tenant/shop; kubectl delete secret shop-etcd --ignore-not-found
+		kubectl -n %s delete configmaps,leases --all; rm -r ~/.config/tenure*`, namespace)
+	return name, revision
+}
+
 // TestLostTenantInABackup applies a Tenant from Git whose cell is lost. Only the store knows that
 // the Tenant had data.
 func TestLostTenantInABackup(t *testing.T) {
@@ -148,17 +166,7 @@ func TestLostTenantInABackup(t *testing.T) {
 		mkdir ~/store; openssl rand -hex 32 > ~/backup.key`)
 	c.awaitDefinitions()
 	backup := "--backup file://$HOME/store --backup-key-file $HOME/backup.key"
-	loseEast := c.externalCellWith(backup, "east", "lost-cell")
-	stop := c.runOperator("--namespace=lost-cell")
-	c.tenant("shop", "", "Active")
-	revision := c.put(c.etcd("shop"), "order")
-	name := c.field("tenant/shop", ".status.nameInCell")
-	c.await(fmt.Sprint(revision), "tenurectl backup list %s -o json | jq '.tenants[0].revision'", name)
-	stop()
-	loseEast()
-	c.sh(`kubectl patch cell/east tenant/shop --type=merge -p '{"metadata": {"finalizers": null}}'
-		kubectl delete cell/east tenant/shop; kubectl delete secret shop-etcd --ignore-not-found
-		kubectl -n lost-cell delete configmaps,leases --all; rm -r ~/.config/tenure*`)
+	name, revision := c.loseCellWithShop(backup, "lost-cell")
 
 	c.externalCellWith(backup, "west", "lost-cell")
 	relay := c.startRelay()
@@ -179,6 +187,52 @@ func TestLostTenantInABackup(t *testing.T) {
 	c.awaitReason("tenant/shop", "Ready", "Active")
 	harness.Equal(t, "the tenant", c.field("tenant/shop", ".status.nameInCell"), name)
 	harness.Equal(t, "keys", c.keys(c.etcd("shop"), ""), "order")
+}
+
+// TestWaitingTenantsInAnOutage takes away the cell and the store that have told of the data of two
+// waiting Tenants. Each change of a spec makes the operator decide again.
+func TestWaitingTenantsInAnOutage(t *testing.T) {
+	harness.FullOnly(t, "the operator's memory of the stores has unit tests")
+	c := startCluster(t)
+	c.sh(`kubectl apply -f deploy/kubernetes/operator/crds.yaml; kubectl create namespace outage
+		mkdir ~/east-store ~/west-store; openssl rand -hex 32 > ~/backup.key`)
+	c.awaitDefinitions()
+	backup := func(store string) string {
+		return "--backup file://$HOME/" + store + " --backup-key-file $HOME/backup.key"
+	}
+	c.loseCellWithShop(backup("west-store"), "outage")
+	c.externalCellWith(backup("east-store"), "east", "outage")
+	killWest := c.externalCellWith(backup("west-store"), "west", "outage")
+	c.runOperator("--namespace=outage", "--resync-seconds=1")
+	c.tenant("shop", "", "Lost")
+
+	c.tenant("origin", "cell: east", "Active")
+	source := "source: {nameInCell: " + c.field("tenant/origin", ".status.nameInCell") + "}"
+	c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "Active")
+	c.put(c.etcd("copy"), "later")
+	c.await("", "tenurectl backup verify %s >&2", c.field("tenant/copy", ".status.nameInCell"))
+	c.sh("kubectl delete tenant copy --cascade=foreground")
+	c.tenant("copy", "cell: east, "+source, "SourceUsed")
+
+	t.Run("Cell", func(t *testing.T) {
+		c := c.on(t)
+		killWest()
+		c.tenant("newcomer", "", "Active")
+		c.tenant("shop", "cell: east", "Lost")
+
+		c.sh("kubectl delete cell west")
+		c.tenant("latecomer", "", "Active")
+		c.tenant("shop", "", "Lost")
+	})
+	t.Run("Store", func(t *testing.T) {
+		c := c.on(t)
+		c.sh("mv ~/east-store ~/away; touch ~/east-store")
+		c.tenant("another", "cell: east, "+source, "Active")
+		c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
+	})
+
+	c.sh("%s", c.awaitAdvice("tenant/shop", "Ready", "kubectl annotate .*"))
+	c.awaitReason("tenant/shop", "Ready", "Active")
 }
 
 // TestSourcesOfOtherCells copies tenants out of the backups of two cells, which have a store each.
