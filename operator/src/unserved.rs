@@ -3,9 +3,10 @@
 //! The resolver of a tenant's life reads every folder for that. So new `Tenant`s share one answer.
 //!
 //! Tenants are also created while a cell, a store or a folder does not answer. What that one has
-//! told before counts then, because silence does not mean that the data is gone.
+//! told before counts then, because silence does not mean that the data is gone. A waiting
+//! `Tenant` names the folders with its data in its status, so that it also waits after a restart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use tenure_provisioner::fleet::CellClient;
@@ -13,13 +14,12 @@ use tenure_provisioner::fleet::life::{CellEvidence, Evidence, KnownState, Tenant
 use tenure_provisioner::transfer::TransferError;
 use tokio::sync::Mutex;
 
-use crate::api::tenant::{SOURCE_LABEL, TenantObject};
+use crate::api::tenant::{NotedFolder, SOURCE_LABEL, TenantObject};
 
 #[derive(Default)]
 pub(crate) struct Unserved {
-    lost: Mutex<Answers>,
-    /// The tenants that began as the copy of a source.
-    copies: Mutex<LastStates>,
+    answers: Mutex<Answers>,
+    memory: parking_lot::Mutex<Memory>,
 }
 
 /// What the backups say of one object.
@@ -29,6 +29,8 @@ pub(crate) struct LostTenants {
     pub(crate) states: Vec<KnownState>,
     /// Why there may be more: a store has not answered since the operator's start.
     pub(crate) unread: Option<String>,
+    /// The folders in the object's status of which nothing is known now.
+    pub(crate) missing_folders: Vec<NotedFolder>,
 }
 
 /// Why each of these cells has not told the folders of its store.
@@ -40,16 +42,27 @@ struct Answers {
     asked: Option<(Instant, Vec<String>)>,
     /// The cells whose store has answered at some time.
     read: BTreeSet<String>,
-    states: LastStates,
     unread: Option<String>,
 }
 
-/// The last states of some tenants, as the stores have told them so far.
+/// What the stores have told since the operator's start.
+#[derive(Default)]
+struct Memory {
+    lost: LastStates,
+    /// The tenants that began as the copy of a source.
+    copies: LastStates,
+    /// The folders that could be read the last time.
+    read_folders: BTreeSet<String>,
+}
+
+/// The last states of some tenants.
 #[derive(Default)]
 struct LastStates(Vec<ToldState>);
 
 struct ToldState {
     state: KnownState,
+    /// The state's labels, decoded once.
+    labels: HashMap<String, String>,
     /// The cells through which the state's folder was read.
     readers: Vec<String>,
 }
@@ -58,16 +71,21 @@ impl Unserved {
     /// The cells are asked again if they are others than before, or if their answer is older than
     /// `fresh`.
     pub(crate) async fn lost(&self, object: &TenantObject, cells: Vec<CellClient>, fresh: Duration) -> LostTenants {
-        let mut answers = self.lost.lock().await;
+        let mut answers = self.answers.lock().await;
         let names: Vec<String> = cells.iter().map(|cell| cell.cell.name.clone()).collect();
         if answers.asked.as_ref().is_none_or(|(at, asked)| at.elapsed() > fresh || *asked != names) {
             let (evidence, failures) = ask(cells).await;
-            answers.states.renew(&evidence, TenantLife::unserved);
+            self.memory.lock().add(&evidence);
             answers.note_failures(&names, failures);
             answers.asked = Some((Instant::now(), names));
         }
 
-        LostTenants { states: answers.states.of(object), unread: answers.unread.clone() }
+        let memory = self.memory.lock();
+        LostTenants {
+            states: memory.lost.of(object).map(|told| told.state.clone()).collect(),
+            unread: answers.unread.clone(),
+            missing_folders: memory.missing_folders(object),
+        }
     }
 
     /// Returns the last states of the copies that earlier objects of this name had. The cells are
@@ -79,9 +97,42 @@ impl Unserved {
     ) -> Result<Vec<KnownState>, TransferError> {
         let evidence = Witnesses::of_cells(cells).ask::<TransferError>(None).await?;
 
-        let mut copies = self.copies.lock().await;
-        copies.renew(&evidence, ended_copy);
-        Ok(copies.of(object))
+        let mut memory = self.memory.lock();
+        memory.add(&evidence);
+        Ok(memory.copies.of(object).map(|told| told.state.clone()).collect())
+    }
+
+    /// Returns the folders that an object without a cell keeps in its status.
+    pub(crate) fn folders_to_note(&self, object: &TenantObject) -> Option<Vec<NotedFolder>> {
+        let memory = self.memory.lock();
+        let mut folders: BTreeSet<NotedFolder> = memory.states_of(object).map(ToldState::folder).collect();
+        folders.extend(memory.missing_folders(object));
+
+        if folders.is_empty() { None } else { Some(Vec::from_iter(folders)) }
+    }
+}
+
+impl Memory {
+    fn add(&mut self, evidence: &Evidence) {
+        let lives = evidence.lives();
+        self.lost.renew(evidence, &lives, lives.iter().filter_map(TenantLife::unserved));
+        self.copies.renew(evidence, &lives, lives.iter().flat_map(ended_copy));
+
+        let readable = evidence.folders.iter().filter(|folder| folder.unreadable.is_empty());
+        self.read_folders = readable.map(|folder| folder.name.clone()).collect();
+    }
+
+    fn states_of(&self, object: &TenantObject) -> impl Iterator<Item = &ToldState> {
+        self.lost.of(object).chain(self.copies.of(object))
+    }
+
+    /// A folder is also missing if its cell answers without it, because that may be another store.
+    fn missing_folders(&self, object: &TenantObject) -> Vec<NotedFolder> {
+        let is_remembered = |name: &String| self.states_of(object).any(|told| told.state.folder == *name);
+        let is_known = |name: &String| self.read_folders.contains(name) || is_remembered(name);
+
+        let noted = object.status.iter().flat_map(|status| status.backup_folders.iter().flatten());
+        noted.filter(|folder| !is_known(&folder.name)).cloned().collect()
     }
 }
 
@@ -97,29 +148,26 @@ impl Answers {
 }
 
 impl LastStates {
-    fn of(&self, object: &TenantObject) -> Vec<KnownState> {
-        let states = self.0.iter().map(|told| &told.state);
-        states.filter(|state| object.is_named_in(&state.labels())).cloned().collect()
+    fn of(&self, object: &TenantObject) -> impl Iterator<Item = &ToldState> {
+        self.0.iter().filter(|told| object.is_named_in(&told.labels))
     }
 
-    /// Takes the states that `select` finds in the evidence. An earlier state stays behind them,
-    /// unless the evidence shows what became of it.
-    fn renew<'a, States>(&mut self, evidence: &'a Evidence, select: impl Fn(&TenantLife<'a>) -> States)
-    where
-        States: IntoIterator<Item = KnownState>,
-    {
-        let lives = evidence.lives();
-        self.0.retain(|told| !told.is_asked_again(evidence) && !told.is_outdated(&lives));
-
-        let found = lives.iter().flat_map(select).map(|state| ToldState::new(state, evidence));
-        self.0.splice(..0, found);
+    /// Takes the states that were found in the evidence. An earlier state stays behind them, unless
+    /// the evidence shows what became of it.
+    fn renew(&mut self, evidence: &Evidence, lives: &[TenantLife<'_>], found: impl Iterator<Item = KnownState>) {
+        self.0.retain(|told| !told.is_asked_again(evidence) && !told.is_outdated(lives));
+        self.0.splice(..0, found.map(|state| ToldState::new(state, evidence)));
     }
 }
 
 impl ToldState {
     fn new(state: KnownState, evidence: &Evidence) -> ToldState {
         let readers = evidence.cells.iter().filter(|cell| cell.read_folders.contains(&state.folder));
-        ToldState { readers: readers.map(|cell| cell.name.clone()).collect(), state }
+        ToldState { labels: state.labels(), readers: readers.map(|cell| cell.name.clone()).collect(), state }
+    }
+
+    fn folder(&self) -> NotedFolder {
+        NotedFolder { name: self.state.folder.clone(), cells: self.readers.clone() }
     }
 
     /// Returns whether a store that had the state has answered, for the state's folder too.
@@ -169,6 +217,7 @@ mod tests {
     use tenure_archive::summary::{FolderSummary, Stay, StayEnd};
 
     use super::*;
+    use crate::api::tenant::TenantObjectStatus;
 
     fn folder(name: &str, uid: &str, end: StayEnd, until_seconds: i64) -> FolderSummary {
         let stay = Stay { name: uid.into(), uid: uid.into(), end: end.into(), until_seconds, ..Stay::default() };
@@ -189,11 +238,11 @@ mod tests {
 
     /// Returns the folders with lost tenants. These answers follow one of west that has `old`.
     fn lost_after(answers: &[Evidence]) -> Vec<String> {
-        let mut states = LastStates::default();
+        let mut memory = Memory::default();
         for evidence in [&only("west", vec![old()])].into_iter().chain(answers) {
-            states.renew(evidence, TenantLife::unserved);
+            memory.add(evidence);
         }
-        states.0.into_iter().map(|told| told.state.folder).collect()
+        memory.lost.0.into_iter().map(|told| told.state.folder).collect()
     }
 
     #[test]
@@ -222,6 +271,24 @@ mod tests {
     fn a_lost_tenant_is_forgotten_when_its_store_answers_without_it() {
         let unreadable = FolderSummary { name: "other".into(), unreadable: "another key".into(), ..Default::default() };
         assert!(lost_after(&[only("east", vec![]), only("west", vec![unreadable])]).is_empty());
+    }
+
+    #[test]
+    fn a_noted_folder_is_missing_unless_it_was_just_read() {
+        let noted = vec![NotedFolder { name: "old".into(), cells: vec!["west".into()] }];
+        let mut object = TenantObject::new("shop", serde_json::from_str("{}").expect("all fields have defaults"));
+        object.status = Some(TenantObjectStatus { backup_folders: Some(noted.clone()), ..Default::default() });
+        let unserved = Unserved::default();
+        let noted_after = |evidence: Evidence| {
+            unserved.memory.lock().add(&evidence);
+            unserved.folders_to_note(&object).unwrap_or_default()
+        };
+
+        assert_eq!(noted_after(only("east", vec![])), noted);
+        let unreadable = FolderSummary { name: "old".into(), unreadable: "timed out".into(), ..Default::default() };
+        assert_eq!(noted_after(only("west", vec![unreadable])), noted);
+        assert_eq!(noted_after(only("north", vec![folder("old", "other", StayEnd::Deleted, 100)])), []);
+        assert_eq!(noted_after(only("west", vec![])), noted);
     }
 
     #[test]

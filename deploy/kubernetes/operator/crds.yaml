@@ -1377,6 +1377,26 @@ spec:
                 description: The data was there before this object. Not set by version 0.1.0.
                 nullable: true
                 type: boolean
+              backupFolders:
+                description: |-
+                  The folders of backups that have data of an earlier Tenant of this name. Only set until the
+                  Tenant has a Cell.
+                items:
+                  properties:
+                    cells:
+                      description: The Cells through which the folder was read.
+                      items:
+                        type: string
+                      type: array
+                    name:
+                      description: The folder's name in its store.
+                      type: string
+                  required:
+                  - cells
+                  - name
+                  type: object
+                nullable: true
+                type: array
               cell:
                 description: The Cell that has the tenant, or is about to.
                 nullable: true

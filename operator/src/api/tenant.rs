@@ -262,6 +262,9 @@ pub(crate) struct TenantObjectStatus {
     pub(crate) adopted: Option<bool>,
     /// What is remembered of spec.source, so that the field can be removed.
     pub(crate) source: Option<NotedSource>,
+    /// The folders of backups that have data of an earlier Tenant of this name. Only set until the
+    /// Tenant has a Cell.
+    pub(crate) backup_folders: Option<Vec<NotedFolder>>,
     /// The Cell that the tenant is moving to.
     pub(crate) moving_to: Option<String>,
     /// Cells that were down when a move to them was cancelled. Their copies are still to be
@@ -285,6 +288,14 @@ pub(crate) struct NotedSource {
     pub(crate) hash: String,
     /// Its nameInCell.
     pub(crate) name_in_cell: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
+pub(crate) struct NotedFolder {
+    /// The folder's name in its store.
+    pub(crate) name: String,
+    /// The Cells through which the folder was read.
+    pub(crate) cells: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]

@@ -138,6 +138,9 @@ pub(crate) async fn reconcile(
         Err(problem) => (Err(problem), None, None),
     };
 
+    scope.status.backup_folders =
+        if scope.status.cell.is_none() { operator.unserved.folders_to_note(&scope.object) } else { None };
+
     let state = format!("{:?}", scope.object.spec.state);
     let status = &mut scope.status;
     let conditions = (&mut status.conditions, &mut status.observed_generation);

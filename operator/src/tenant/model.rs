@@ -9,7 +9,7 @@ use tenure_provisioner::fleet::Residence;
 use tenure_provisioner::fleet::life::KnownState;
 
 use super::plan::{CellFacts, HeldTenant, TenantFacts, TenantStep, next_step};
-use crate::api::tenant::DeletionPolicy;
+use crate::api::tenant::{DeletionPolicy, NotedFolder};
 use crate::jobs::TenantWork;
 use crate::problem::Problem;
 use crate::reason::Reason;
@@ -335,14 +335,21 @@ fn no_empty_store_is_made_beside_a_cell_that_is_being_restored() {
 fn no_empty_store_is_made_beside_a_lost_tenant_in_a_backup() {
     let mut lost = KnownState { cell: None, folder: "folder".into(), stay: Default::default() };
     lost.stay.name = "old".into();
-    let object = TenantFacts { unserved: LostTenants { states: vec![lost], unread: None }, ..TenantFacts::default() };
+    let object = TenantFacts {
+        unserved: LostTenants { states: vec![lost], ..LostTenants::default() },
+        ..TenantFacts::default()
+    };
     let mut facts = serving([&[], &[]], object.clone());
     assert_eq!(outcome(&facts), "Lost");
     assert_eq!(outcome(&serving([&[], &["old"]], object)), "old in b");
     assert_eq!(outcome(&TenantFacts { source_name: Some("old".into()), ..facts.clone() }), "Place(\"a\")");
-    let unserved = LostTenants { states: Vec::new(), unread: Some("away".into()) };
+    let unserved = LostTenants { unread: Some("away".into()), ..LostTenants::default() };
     assert_eq!(outcome(&TenantFacts { unserved, ..facts.clone() }), "BackupUnread");
+    let missing_folders = vec![NotedFolder { name: "folder".into(), cells: Vec::new() }];
+    let unserved = LostTenants { missing_folders, ..LostTenants::default() };
+    assert_eq!(outcome(&TenantFacts { unserved: unserved.clone(), ..facts.clone() }), "BackupUnread");
     facts.cells[0].given_up = vec!["folder".into()];
+    assert_eq!(outcome(&TenantFacts { unserved, ..facts.clone() }), "Place(\"a\")");
     assert_eq!(outcome(&facts), "Place(\"a\")");
 
     // The choice has stayed in Git, and the tenant that began empty is lost too.

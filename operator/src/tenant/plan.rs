@@ -240,10 +240,8 @@ fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     let is_meant =
         |state: &&KnownState| Some(&state.stay.name) != facts.source_name.as_ref() && !given_up.contains(&state.folder);
     let Some(KnownState { folder, stay, .. }) = facts.unserved.states.iter().find(is_meant) else {
-        let Some(why) = &facts.unserved.unread else { return Ok(TenantStep::Place(cell)) };
-        let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
-        let message = format!("a backup's store may have this Tenant's data: {remedy}; {why}");
-        return Err(Problem::new(Reason::BackupUnread, message));
+        check_backups_read(&facts.unserved, &given_up)?;
+        return Ok(TenantStep::Place(cell));
     };
 
     given_up.push(folder.clone());
@@ -257,6 +255,24 @@ fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
         until = moment(stay.until_seconds * 1_000),
     );
     Err(Problem::new(Reason::Lost, message))
+}
+
+/// Refuses while a folder or a store that cannot be read may have the object's data.
+fn check_backups_read(backups: &LostTenants, given_up: &[String]) -> Result<(), Problem> {
+    if let Some(folder) = backups.missing_folders.iter().find(|folder| !given_up.contains(&folder.name)) {
+        let message = format!(
+            "the backup's folder {name} had this Tenant's data, and no Cell can read that folder now: bring back the \
+             store in which Cell {cells} found it. To begin without that data, delete this Tenant and create it again",
+            name = folder.name,
+            cells = folder.cells.join(" and "),
+        );
+        return Err(Problem::new(Reason::BackupUnread, message));
+    }
+
+    let Some(why) = &backups.unread else { return Ok(()) };
+    let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
+    let message = format!("a backup's store may have this Tenant's data: {remedy}; {why}");
+    Err(Problem::new(Reason::BackupUnread, message))
 }
 
 /// Returns the one of these cells that serves the tenant. A restore can put it into two.

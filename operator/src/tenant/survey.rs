@@ -105,7 +105,8 @@ impl TenantSurvey {
             self.facts.earlier_secret = earlier_secret(operator, object).await?;
             self.facts.deleted_cell = keepers.iter().find(|cell| self.facts.cell(cell).is_none()).cloned();
             self.drop_disowned(object).await?;
-            if self.facts.cells.iter().all(|cell| cell.held.is_empty()) {
+            let has_noted_folders = object.status.as_ref().is_some_and(|status| status.backup_folders.is_some());
+            if has_noted_folders || self.facts.cells.iter().all(|cell| cell.held.is_empty()) {
                 self.facts.unserved = operator.unserved.lost(object, self.fleet(), operator.resync).await;
                 if object.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true") {
                     self.facts.unserved.unread = None;

@@ -203,7 +203,11 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 	c.loseCellWithShop(backup("west-store"), "outage")
 	c.externalCellWith(backup("east-store"), "east", "outage")
 	killWest := c.externalCellWith(backup("west-store"), "west", "outage")
-	c.runOperator("--namespace=outage", "--resync-seconds=1")
+	startOperator := func() (stop func()) {
+		c.sh("kubectl -n outage delete leases --all")
+		return c.runOperator("--namespace=outage", "--resync-seconds=1")
+	}
+	stop := startOperator()
 	c.tenant("shop", "", "Lost")
 
 	c.tenant("origin", "cell: east", "Active")
@@ -214,25 +218,33 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 	c.sh("kubectl delete tenant copy --cascade=foreground")
 	c.tenant("copy", "cell: east, "+source, "SourceUsed")
 
-	t.Run("Cell", func(t *testing.T) {
-		c := c.on(t)
-		killWest()
-		c.tenant("newcomer", "", "Active")
-		c.tenant("shop", "cell: east", "Lost")
+	t.Log("west ends, and then its Cell is deleted")
+	killWest()
+	c.tenant("newcomer", "", "Active")
+	c.tenant("shop", "cell: east", "Lost")
+	c.sh("kubectl delete cell west")
+	c.tenant("latecomer", "", "Active")
+	c.tenant("shop", "", "Lost")
+	givingUp := c.awaitAdvice("tenant/shop", "Ready", "kubectl annotate .*")
 
-		c.sh("kubectl delete cell west")
-		c.tenant("latecomer", "", "Active")
-		c.tenant("shop", "", "Lost")
-	})
-	t.Run("Store", func(t *testing.T) {
-		c := c.on(t)
-		c.sh("mv ~/east-store ~/away; touch ~/east-store")
-		c.tenant("another", "cell: east, "+source, "Active")
-		c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
-	})
+	t.Log("east's store fails")
+	c.sh("mv ~/east-store ~/away; touch ~/east-store")
+	c.tenant("another", "cell: east, "+source, "Active")
+	c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
 
-	c.sh("%s", c.awaitAdvice("tenant/shop", "Ready", "kubectl annotate .*"))
+	t.Log("the operator restarts, and only east's store returns")
+	stop()
+	startOperator()
+	c.apply(object("Tenant", "copy", "cell: east, "+source))
+	c.awaitProblem("tenant/copy", "BackupUnread", "the store in which Cell east found it")
+	c.sh("rm ~/east-store; mv ~/away ~/east-store")
+	c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
+	c.apply(object("Tenant", "shop", "cell: east"))
+	c.awaitProblem("tenant/shop", "BackupUnread", "the store in which Cell west found it")
+
+	c.sh("%s", givingUp)
 	c.awaitReason("tenant/shop", "Ready", "Active")
+	harness.Equal(t, "noted folders", c.field("tenant/shop", ".status.backupFolders"), "")
 }
 
 // TestSourcesOfOtherCells copies tenants out of the backups of two cells, which have a store each.
