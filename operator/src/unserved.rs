@@ -33,6 +33,13 @@ pub(crate) struct LostTenants {
     pub(crate) missing_folders: Vec<NotedFolder>,
 }
 
+/// The copies that earlier objects of one name had.
+pub(crate) struct EndedCopies {
+    pub(crate) states: Vec<KnownState>,
+    /// Why there may be more: a store has not answered just now.
+    pub(crate) unread: Option<String>,
+}
+
 /// Why each of these cells has not told the folders of its store.
 type Failures = BTreeMap<String, String>;
 
@@ -88,18 +95,18 @@ impl Unserved {
         }
     }
 
-    /// Returns the last states of the copies that earlier objects of this name had. The cells are
-    /// always asked, because a copy may have been deleted a moment ago.
+    /// The cells are always asked, because a copy may have been deleted a moment ago.
     pub(crate) async fn copies(
         &self,
         object: &TenantObject,
         cells: Vec<CellClient>,
-    ) -> Result<Vec<KnownState>, TransferError> {
+    ) -> Result<EndedCopies, TransferError> {
         let evidence = Witnesses::of_cells(cells).ask::<TransferError>(None).await?;
 
         let mut memory = self.memory.lock();
         memory.add(&evidence);
-        Ok(memory.copies.of(object).map(|told| told.state.clone()).collect())
+        let states = memory.copies.of(object).map(|told| told.state.clone()).collect();
+        Ok(EndedCopies { states, unread: failures_in(&evidence).into_values().next() })
     }
 
     /// Returns the folders that an object without a cell keeps in its status.
@@ -204,12 +211,14 @@ async fn ask(cells: Vec<CellClient>) -> (Evidence, Failures) {
             (Evidence::default(), failures.collect())
         }
         Ok(evidence) => {
-            let failures =
-                evidence.cells.iter().filter_map(|cell| Some((cell.name.clone(), cell.unread.as_ref()?.to_string())));
-            let failures = failures.collect();
+            let failures = failures_in(&evidence);
             (evidence, failures)
         }
     }
+}
+
+fn failures_in(evidence: &Evidence) -> Failures {
+    evidence.cells.iter().filter_map(|cell| Some((cell.name.clone(), cell.unread.as_ref()?.to_string()))).collect()
 }
 
 #[cfg(test)]

@@ -424,6 +424,11 @@ impl TenantObject {
         self.owner_labels().iter().all(|(label, value)| labels.get(label) == Some(value))
     }
 
+    /// Returns whether the object does not wait for a store that fails.
+    pub(crate) fn is_marked_new(&self) -> bool {
+        self.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true")
+    }
+
     pub(crate) fn secret_name(&self) -> String {
         self.spec.credentials.secret_name.clone().unwrap_or_else(|| format!("{}-etcd", self.name_any()))
     }

@@ -249,8 +249,8 @@ fn place(facts: &TenantFacts) -> Result<TenantStep, Problem> {
     let message = format!(
         "no Cell serves this Tenant's data, which the backup's folder {folder} has as {name} until {until}: add or \
          restore the Cell of that folder, run tenurectl tenant undelete {name} --cell {cell}, or give the Tenant \
-         another name. To let all Tenants of that folder begin empty, run kubectl annotate --overwrite cell {cell} \
-         {annotation} {AS_PERSON}",
+         another name. To let the Tenants of that folder begin empty in Cell {cell}, first undelete all that you want \
+         back, and then run kubectl annotate --overwrite cell {cell} {annotation} {AS_PERSON}",
         name = stay.name,
         until = moment(stay.until_seconds * 1_000),
     );
@@ -269,10 +269,13 @@ fn check_backups_read(backups: &LostTenants, given_up: &[String]) -> Result<(), 
         return Err(Problem::new(Reason::BackupUnread, message));
     }
 
-    let Some(why) = &backups.unread else { return Ok(()) };
-    let remedy = format!("repair it, or set the annotation {NEW_ANNOTATION}=true if the Tenant never had data");
+    backups.unread.as_ref().map_or(Ok(()), |why| Err(store_unread(why)))
+}
+
+pub(super) fn store_unread(why: &str) -> Problem {
+    let remedy = format!("repair that store, or set the annotation {NEW_ANNOTATION}=true to begin without such data");
     let message = format!("a backup's store may have this Tenant's data: {remedy}; {why}");
-    Err(Problem::new(Reason::BackupUnread, message))
+    Problem::new(Reason::BackupUnread, message)
 }
 
 /// Returns the one of these cells that serves the tenant. A restore can put it into two.

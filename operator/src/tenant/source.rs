@@ -20,6 +20,7 @@ use tenure_provisioner::transfer::restore::{Comeback, from_backup, last_states};
 use tenure_provisioner::transfer::{NewTenant, TransferError};
 use tonic::Code;
 
+use super::plan::store_unread;
 use crate::api::amount::limits_of;
 use crate::api::cell::CellObject;
 use crate::api::tenant::{COPY_AGAIN_ANNOTATION, NAMESPACE_LABEL, SOURCE_LABEL, TenantObject};
@@ -49,6 +50,7 @@ pub(super) async fn source_object(operator: &Operator, object: &TenantObject) ->
 
 /// Refuses a source of which an earlier object of this name had a copy, by what the backups know.
 /// The same manifest would otherwise bring back an older state than that copy had at its end.
+/// A store that fails may hide such a copy.
 pub(super) async fn check_unused(
     operator: &Operator,
     object: &TenantObject,
@@ -61,10 +63,20 @@ pub(super) async fn check_unused(
     }
 
     let copies = operator.unserved.copies(object, cells).await?;
-    let of_source = copies.iter().filter(|state| state.labels().get(SOURCE_LABEL) == object.source_hash().as_ref());
+    let is_of_source = |state: &&KnownState| state.labels().get(SOURCE_LABEL) == object.source_hash().as_ref();
+    let of_source = copies.states.iter().filter(is_of_source);
     let last_copy = of_source.max_by_key(|state| (state.stay.until_seconds, state.stay.id));
-    let Some(copy) = last_copy else { return Ok(()) };
+    if let Some(copy) = last_copy {
+        check_copied_again(object, copy)?;
+    }
 
+    match copies.unread {
+        Some(why) if !object.is_marked_new() => Err(store_unread(&why)),
+        _ => Ok(()),
+    }
+}
+
+fn check_copied_again(object: &TenantObject, copy: &KnownState) -> Result<(), Problem> {
     if object.annotations().get(COPY_AGAIN_ANNOTATION) == Some(&copy.stay.name) {
         return Ok(());
     }

@@ -19,9 +19,7 @@ use super::source::source_object;
 use crate::api::amount::{check_within, limits_of};
 use crate::api::cell::{CellObject, FOUNDED, GIVEN_UP_ANNOTATION, INCOMPLETE_ANNOTATION, WantedCapacity};
 use crate::api::schema::short_hash;
-use crate::api::tenant::{
-    NAME_ANNOTATION, NAMESPACE_LABEL, NEW_ANNOTATION, SOURCE_LABEL, TenantObject, TenantObjectStatus, uid_in,
-};
+use crate::api::tenant::{NAME_ANNOTATION, NAMESPACE_LABEL, SOURCE_LABEL, TenantObject, TenantObjectStatus, uid_in};
 use crate::context::{Operator, is_false};
 use crate::jobs::TenantWork;
 use crate::kept;
@@ -108,7 +106,7 @@ impl TenantSurvey {
             let has_noted_folders = object.status.as_ref().is_some_and(|status| status.backup_folders.is_some());
             if has_noted_folders || self.facts.cells.iter().all(|cell| cell.held.is_empty()) {
                 self.facts.unserved = operator.unserved.lost(object, self.fleet(), operator.resync).await;
-                if object.annotations().get(NEW_ANNOTATION).is_some_and(|value| value == "true") {
+                if object.is_marked_new() {
                     self.facts.unserved.unread = None;
                 }
             }

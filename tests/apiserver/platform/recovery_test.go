@@ -217,6 +217,8 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 	c.await("", "tenurectl backup verify %s >&2", c.field("tenant/copy", ".status.nameInCell"))
 	c.sh("kubectl delete tenant copy --cascade=foreground")
 	c.tenant("copy", "cell: east, "+source, "SourceUsed")
+	c.tenant("pruned", "cell: east, deletionPolicy: Delete, "+source, "Active")
+	c.await("", "tenurectl backup verify %s >&2", c.field("tenant/pruned", ".status.nameInCell"))
 
 	t.Log("west ends, and then its Cell is deleted")
 	killWest()
@@ -229,7 +231,11 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 
 	t.Log("east's store fails")
 	c.sh("mv ~/east-store ~/away; touch ~/east-store")
-	c.tenant("another", "cell: east, "+source, "Active")
+	c.sh("kubectl delete tenant pruned --cascade=foreground")
+	c.tenant("pruned", "cell: east, "+source, "BackupUnread")
+	c.tenant("another", "cell: east, "+source, "BackupUnread")
+	c.sh("kubectl annotate tenant another tenure.dev/new=true")
+	c.awaitReason("tenant/another", "Ready", "Active")
 	c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
 
 	t.Log("the operator restarts, and only east's store returns")
@@ -239,6 +245,7 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 	c.awaitProblem("tenant/copy", "BackupUnread", "the store in which Cell east found it")
 	c.sh("rm ~/east-store; mv ~/away ~/east-store")
 	c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
+	c.awaitReason("tenant/pruned", "Ready", "SourceUsed")
 	c.apply(object("Tenant", "shop", "cell: east"))
 	c.awaitProblem("tenant/shop", "BackupUnread", "the store in which Cell west found it")
 
