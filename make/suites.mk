@@ -27,8 +27,9 @@ test-operator: programs tools
 	tests/go-test.sh apiserver/platform
 
 # Runs the image and the chart on real kubelets. tests/cluster/README.md has the variables.
+# One test needs the unoptimized programs in any case, because only those have the planted bug.
 TENURE_PACKAGES ?= $(DIST)
-test-cluster: needs-skopeo tools $(if $(TENURE_PACKAGES),dist,programs)
+test-cluster: needs-skopeo tools programs $(if $(TENURE_PACKAGES),dist)
 	PATH=$(dir $(TENURED)):$(abspath $(TENURE_TOOLS)):$$PATH RIG_TOOLS=$(abspath $(CACHE))/rig TENURE_PACKAGES=$(TENURE_PACKAGES) \
 	  tests/cluster/run.sh $(ARGS)
 
