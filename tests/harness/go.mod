@@ -1,3 +1,5 @@
 module tenure.dev/tests/harness
 
 go 1.26.0
+
+require golang.org/x/sys v0.47.0

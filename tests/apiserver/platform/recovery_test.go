@@ -230,7 +230,7 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 	givingUp := c.awaitAdvice("tenant/shop", "Ready", "kubectl annotate .*")
 
 	t.Log("east's store fails")
-	c.sh("mv ~/east-store ~/away; touch ~/east-store")
+	bringBackStore := harness.TakeAway(t, c.dir+"/east-store")
 	c.sh("kubectl delete tenant pruned --cascade=foreground")
 	c.tenant("pruned", "cell: east, "+source, "BackupUnread")
 	c.tenant("another", "cell: east, "+source, "BackupUnread")
@@ -243,7 +243,7 @@ func TestWaitingTenantsInAnOutage(t *testing.T) {
 	startOperator()
 	c.apply(object("Tenant", "copy", "cell: east, "+source))
 	c.awaitProblem("tenant/copy", "BackupUnread", "the store in which Cell east found it")
-	c.sh("rm ~/east-store; mv ~/away ~/east-store")
+	bringBackStore()
 	c.tenant("copy", "cell: east, deletionPolicy: Delete, "+source, "SourceUsed")
 	c.awaitReason("tenant/pruned", "Ready", "SourceUsed")
 	c.apply(object("Tenant", "shop", "cell: east"))
@@ -295,9 +295,9 @@ func TestSourcesOfOtherCells(t *testing.T) {
 
 	// A store that has never answered may have the data of any new Tenant.
 	stop()
-	c.sh("mv ~/east-store ~/away; touch ~/east-store")
+	bringBackStore := harness.TakeAway(t, c.dir+"/east-store")
 	startOperator()
 	c.tenant("newcomer", "cell: east", "BackupUnread")
-	c.sh("rm ~/east-store; mv ~/away ~/east-store")
+	bringBackStore()
 	c.awaitReason("tenant/newcomer", "Ready", "Active")
 }
