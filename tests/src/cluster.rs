@@ -114,12 +114,14 @@ pub fn free_address() -> (SocketAddr, Claim) {
         let next = NEXT_PORT.fetch_add(1, Ordering::Relaxed) % count;
         ports.start + (offset + next) % count
     });
-    let free = candidates.find_map(|port| {
-        let claim = TcpListener::bind((Ipv4Addr::new(127, 0, 0, 2), port)).ok()?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        TcpListener::bind(address).ok().map(|_| (address, claim))
-    });
-    free.expect("a port is free")
+    candidates.find_map(claim_address).expect("a port is free")
+}
+
+/// Claims the address with this port, unless another test has the port.
+pub fn claim_address(port: u16) -> Option<(SocketAddr, Claim)> {
+    let claim = TcpListener::bind((Ipv4Addr::new(127, 0, 0, 2), port)).ok()?;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    TcpListener::bind(address).ok().map(|_| (address, claim))
 }
 
 impl Member {

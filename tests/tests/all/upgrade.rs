@@ -16,8 +16,10 @@ use tenure_etcd_shim::storage::key_value::KeyValue;
 use tenure_etcd_shim::wire::RangeResponse;
 use tenure_tests::admin;
 use tenure_tests::client::Connection;
+use tenure_tests::cluster::claim_address;
 use tenure_tests::requests::{self, put};
 use tenure_tests::server::Server;
+use tenure_tests::wait::until;
 use tonic::Code;
 
 /// Unpacks a fixture below `dir`. Returns the data directory, if it is that of a single member.
@@ -159,11 +161,18 @@ async fn a_cell_of_three_with_what_its_operator_did() {
     let dir = tempfile::tempdir().unwrap();
     unpack("operated-cell-of-three.tar.gz", dir.path());
     let data = |member: u32| dir.path().join(member.to_string()).join("data");
+
+    // The members have stored these ports for each other, and another test may have drawn them.
+    let peer_port = |member: u32| 27_380 + u16::try_from(member).unwrap();
+    let mut claims = Vec::new();
+    for port in [1, 2, 3].map(peer_port) {
+        claims.push(until("a port of the fixture", async || claim_address(port)).await);
+    }
+
     for start in 0..2 {
         let starting = [1, 2, 3].map(|member| {
             let data = data(member);
-            // The addresses that the members have stored for each other.
-            let peer = format!("http://127.0.0.1:2738{member}");
+            let peer = format!("http://127.0.0.1:{}", peer_port(member));
             let flags = [
                 format!("--name=m{member}"),
                 format!("--listen-peer-urls={peer}"),
