@@ -29,6 +29,9 @@ fi
 # Kernels for arm64 have pages of 4, 16 or 64 KiB. jemalloc refuses to start if the kernel's pages
 # are larger than its own, so its own have 2^16 bytes.
 export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE=16
+# jemalloc would take these from the machine that compiles it, and the bytes would differ between
+# machines. 48 bits suit every processor, because Linux maps higher addresses only on request.
+export JEMALLOC_SYS_WITH_LG_VADDR=48 JEMALLOC_SYS_WITH_LG_HUGEPAGE=21
 
 # The linker finds these before the shared libraries of the same names.
 static=$CARGO_TARGET_DIR/$target/static
