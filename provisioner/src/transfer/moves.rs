@@ -125,13 +125,9 @@ async fn attempt(
 ) -> Result<Moved, TransferError> {
     let name = &tenant.name;
     let new = NewTenant { name: name.clone(), replace: gives_way(to, tenant).await?, ..NewTenant::default() };
-    let mut writer = match source::of(from, tenant) {
-        (source, None) => {
-            let is_earlier = |other: &[u8]| source::is_move_of(other, tenant);
-            HistoryWriter::begin_in_place_of(to, new, source.into_bytes(), is_earlier, report).await?
-        }
-        (source, former) => HistoryWriter::begin(to, new, source.into_bytes(), former, report).await?,
-    };
+    let (source, former) = source::of(from, tenant);
+    let earlier = source::left_by_earlier_move(from, to, tenant).await?;
+    let mut writer = HistoryWriter::begin_in_place_of(to, new, source.into_bytes(), former, earlier, report).await?;
 
     report.step(Step::Write).await;
     report.bytes(0, tenant.usage.as_ref().map_or(0, |usage| usage.stored_bytes));

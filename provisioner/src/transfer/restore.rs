@@ -22,7 +22,7 @@ use super::backup::{CellClock, PastHistory, Until, is_damaged, is_same};
 use super::error::TransferError;
 use super::locate::{WantedPast, in_unowned_folders, locate};
 use super::progress::{Progress, Reporter, Step, TransferNotice};
-use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty};
+use super::writer::{HistoryWriter, NewTenant, WholeOpening, is_empty, unfinished};
 use crate::cells::{CellsError, Reached};
 use crate::fleet::hosted::suspend_by_hand;
 use crate::fleet::life::{KnownState, Witnesses};
@@ -74,7 +74,9 @@ pub async fn from_file(
 ) -> Result<api::Tenant, TransferError> {
     let name = new.name.clone();
     let report = Reporter(progress, &name);
-    let mut writer = HistoryWriter::begin(cell, new, file.source(), None, report).await?;
+    let source = file.source();
+    let earlier = unfinished(cell, &name, |other| other == source).await?;
+    let mut writer = HistoryWriter::begin_in_place_of(cell, new, source, None, earlier, report).await?;
 
     report.step(Step::Write).await;
     report.bytes(0, file.info().bytes);
@@ -232,8 +234,8 @@ async fn attempt(
     // The tenant's own revocations are no news, also those that the backup lacks.
     let own_valid_from_ms = present.filter(|of| is_same(of, &past.facts)).map_or(0, |of| of.credentials_valid_from_ms);
 
-    let mut writer =
-        HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), |other| past.repeats(other), report).await?;
+    let earlier = unfinished(cell, &new.name, |other| past.repeats(other)).await?;
+    let mut writer = HistoryWriter::begin_in_place_of(cell, new.clone(), past.source(), None, earlier, report).await?;
     let mut end = past.write(&mut writer).await?;
 
     let cell = &mut *writer.cell;

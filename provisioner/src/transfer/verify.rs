@@ -94,7 +94,7 @@ async fn verify_one(
         let copy = format!("{name:.NAME_BYTES_MAX$}{COPY_INFIX}{number}");
         let labels = [(COPY_LABEL.to_string(), name.to_string())].into();
         let new = NewTenant { name: copy.clone(), labels, ..NewTenant::default() };
-        let mut writer = match HistoryWriter::begin(cell, new, source.clone(), None, report).await {
+        let mut writer = match HistoryWriter::begin(cell, new, source.clone(), report).await {
             Err(error)
                 if is_other_source(&error) || error.status().is_some_and(|of| of.code() == Code::AlreadyExists) =>
             {

@@ -68,44 +68,42 @@ pub(super) struct HistoryWriter<'a> {
 }
 
 impl<'a> HistoryWriter<'a> {
-    /// Begins a history, or continues the one of the same `source`. `former` are the bytes by which
-    /// version 0.1.0 named that source, if they differ.
+    /// Begins a history, or continues the one of the same `source`.
     pub(super) async fn begin(
         cell: &'a mut CellClient,
         new: NewTenant,
         source: Vec<u8>,
-        former: Option<String>,
         report: Reporter<'a>,
     ) -> Result<Self, CellsError> {
-        report.step(Step::Begin).await;
-        let NewTenant { name, limits, labels, replace } = new;
-        let mut request = api::BeginRestoreRequest { name, source, limits: Some(limits), labels, replace };
-        let begun = match (retry!(cell.begin_restore(request.clone())), former) {
-            (Err(error), Some(former)) if is_other_source(&error) => {
-                request.source = former.into_bytes();
-                retry!(cell.begin_restore(request.clone()))?
-            }
-            (begun, _) => begun?,
-        };
-        Ok(HistoryWriter { cell, report, request, id: begun.id, after: position(begun.after), is_own: begun.began })
+        Self::begin_in_place_of(cell, new, source, None, None, report).await
     }
 
-    /// Begins a history as [`HistoryWriter::begin`] does. An unfinished one under the same name is
-    /// deleted first if its source is another, and `gives_way`.
+    /// Begins a history as [`HistoryWriter::begin`] does. `former` are the bytes by which version
+    /// 0.1.0 named the source, if they differ.
+    ///
+    /// The cell continues a history only for the same source, and in place of the same tenant.
+    /// Otherwise the one with the id `earlier` is deleted. The caller has found that id beforehand,
+    /// so a history that a colleague begins meanwhile stays.
     pub(super) async fn begin_in_place_of(
         cell: &'a mut CellClient,
         new: NewTenant,
         source: Vec<u8>,
-        gives_way: impl Fn(&[u8]) -> bool,
+        former: Option<String>,
+        earlier: Option<u32>,
         report: Reporter<'a>,
     ) -> Result<Self, CellsError> {
-        let is_stale = |of: &api::list_restores_response::Restore| {
-            of.name == new.name && (of.source != source || of.replace != new.replace) && gives_way(&of.source)
+        report.step(Step::Begin).await;
+        let NewTenant { name, limits, labels, replace } = new;
+        let request = api::BeginRestoreRequest { name, source, limits: Some(limits), labels, replace };
+
+        let (request, begun) = match (begin_by_either_name(cell, request.clone(), former.clone()).await, earlier) {
+            (Err(error), Some(earlier)) if is_other_source(&error) => {
+                retry!(cell, cancel(cell, earlier).await)?;
+                begin_by_either_name(cell, request, former).await?
+            }
+            (begun, _) => begun?,
         };
-        if let Some(stale) = retry!(cell, cell.restores().await)?.into_iter().find(is_stale) {
-            retry!(cell, cancel(cell, stale.id).await)?;
-        }
-        Self::begin(cell, new, source, None, report).await
+        Ok(HistoryWriter { cell, report, request, id: begun.id, after: position(begun.after), is_own: begun.began })
     }
 
     pub(super) fn name(&self) -> String {
@@ -256,6 +254,32 @@ impl<'a> HistoryWriter<'a> {
             self.report.notice(TransferNotice::HistoryStays(self.name(), error));
         }
     }
+}
+
+/// Returns the request that the cell has accepted, and the cell's answer.
+async fn begin_by_either_name(
+    cell: &mut CellClient,
+    mut request: api::BeginRestoreRequest,
+    former: Option<String>,
+) -> Result<(api::BeginRestoreRequest, api::BeginRestoreResponse), CellsError> {
+    let begun = match (retry!(cell.begin_restore(request.clone())), former) {
+        (Err(error), Some(former)) if is_other_source(&error) => {
+            request.source = former.into_bytes();
+            retry!(cell.begin_restore(request.clone()))?
+        }
+        (begun, _) => begun?,
+    };
+    Ok((request, begun))
+}
+
+/// Returns the id of the unfinished history under a name, if its source `is_own`.
+pub(super) async fn unfinished(
+    cell: &mut CellClient,
+    name: &str,
+    is_own: impl Fn(&[u8]) -> bool,
+) -> Result<Option<u32>, CellsError> {
+    let all = retry!(cell, cell.restores().await)?;
+    Ok(all.iter().find(|of| of.name == name && is_own(&of.source)).map(|own| own.id))
 }
 
 /// Deletes the history with this id, if it is still under way. The id is looked up first, because a

@@ -65,7 +65,7 @@ pub async fn import(
     let prefix = source.selection.prefix.clone();
     source.fresh_survey = KeySurvey::begin(cell, &new, prefix, source.allows_several_control_planes).await?;
 
-    let mut writer = match HistoryWriter::begin(cell, new, key, None, report).await {
+    let mut writer = match HistoryWriter::begin(cell, new, key, report).await {
         Err(error) if is_other_source(&error) => return Err(beside_other_copy(cell, &mut source, &name, error).await),
         begun => begun?,
     };

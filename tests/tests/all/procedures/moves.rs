@@ -235,6 +235,92 @@ async fn a_move_continues_what_version_0_1_began() {
     assert_eq!(steps.taken()[..moves::STEPS.len() - 1], moves::STEPS[..moves::STEPS.len() - 1]);
 }
 
+#[tokio::test]
+async fn a_repeated_move_ends_whatever_became_of_the_tenant_that_it_was_to_replace() {
+    let (west, east) = &two_cells().await;
+    for (name, was_there, is_there) in [("deleted", true, false), ("created", false, true), ("exchanged", true, true)] {
+        west.filled(name).await;
+        let content = west.content(name).await;
+        if was_there {
+            east.member.cell().create_tenant(name).await.unwrap();
+        }
+        stop_before(Step::Prepare, async |progress| moved(west, "west", east, name, progress).await).await;
+
+        if was_there {
+            east.member.cell().delete_tenant(&east.member.cell().tenant(name).unwrap()).await.unwrap();
+        }
+        if is_there {
+            east.member.cell().create_tenant(name).await.unwrap();
+        }
+        moved(west, "west", east, name, &Silent).await.expect(name);
+        assert_eq!((east.content(name).await, east.unfinished().await), (content, Vec::new()), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_move_replaces_what_was_begun_from_the_tenants_former_cell() {
+    let ((a, b), c) = &tokio::join!(two_cells(), TestCell::start(""));
+    // The cells have the same id, so the tenant must get another one in `b`.
+    b.filled("neighbour").await;
+    a.filled("acme").await;
+    let content = a.content("acme").await;
+    stop_before(Step::Prepare, async |progress| moved(a, "a", c, "acme", progress).await).await;
+
+    moved(a, "a", b, "acme", &Silent).await.unwrap();
+    moved(b, "b", c, "acme", &Silent).await.unwrap();
+    assert_eq!((c.content("acme").await, c.unfinished().await), (content, Vec::new()));
+}
+
+/// A drain moves the tenants as it has listed them at its start.
+#[tokio::test]
+async fn an_outdated_mover_leaves_the_history_of_a_later_move() {
+    let ((a, b), c) = &tokio::join!(two_cells(), TestCell::start(""));
+    b.filled("neighbour").await;
+    a.filled("acme").await;
+    let outdated = a.tenant("acme").await.unwrap();
+    moved(a, "a", b, "acme", &Silent).await.unwrap();
+
+    let steps = Steps::before(Step::Prepare, async {
+        let (from, to) = (&mut a.admin("a").await, &mut c.admin("c").await);
+        move_tenant(from, to, &outdated, MoveOptions::default(), &Silent).await.unwrap_err();
+    });
+    moved(b, "b", c, "acme", &steps).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_move_continues_what_a_colleague_has_just_begun_in_place_of_a_stale_history() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    stop_before(Step::Prepare, async |progress| moved(west, "west", east, "acme", progress).await).await;
+    east.member.cell().create_tenant("acme").await.unwrap();
+
+    let (has_looked, has_begun) = (Notify::new(), Notify::new());
+    let steps = Steps::before(Step::Begin, async {
+        has_looked.notify_one();
+        has_begun.notified().await;
+    });
+    let colleague = async {
+        has_looked.notified().await;
+        stop_before(Step::Prepare, async |progress| moved(west, "west", east, "acme", progress).await).await;
+        let begun = east.unfinished().await;
+        has_begun.notify_one();
+        begun
+    };
+    let (moved, begun) = tokio::join!(moved(west, "west", east, "acme", &steps), colleague);
+    assert_eq!(begun, [moved.unwrap().tenant.id]);
+}
+
+#[tokio::test]
+async fn a_move_leaves_what_version_0_1_began_for_a_namesake_with_its_id() {
+    let (west, east) = &two_cells().await;
+    west.filled("acme").await;
+    let source = format!("move north {}", west.tenant("acme").await.unwrap().id).into_bytes();
+    let begin = api::BeginRestoreRequest { name: "acme".to_string(), source, ..Default::default() };
+    let id = east.admin("east").await.client.begin_restore(begin).await.unwrap().into_inner().id;
+    moved(west, "west", east, "acme", &Silent).await.unwrap_err();
+    assert_eq!(east.unfinished().await, [id]);
+}
+
 /// The two old cells have the same id, and so have their tenants.
 #[tokio::test]
 async fn a_namesake_of_another_cell_does_not_continue_a_move() {

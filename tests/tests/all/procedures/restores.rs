@@ -78,6 +78,22 @@ async fn a_restore_of_a_file_goes_on_after_any_step() {
 }
 
 #[tokio::test]
+async fn a_repeated_restore_of_a_file_ends_although_its_name_was_created_meanwhile() {
+    let (cell, address) = &with_etcd().await;
+    let file = fetch_snapshot(&Etcd::connect(address).await.unwrap(), cell.dir.path(), &mut |_, _| {}).await.unwrap();
+    let run = async |replace, progress: &dyn Progress| {
+        let file = check_file(&path_of(&file), KeySelection::default(), false, "acme", progress).await?;
+        let (end, new) = (file.end(None)?, NewTenant { replace, ..new_tenant("acme") });
+        from_file(&mut cell.admin("cell").await, new, file, &end, false, progress).await
+    };
+    stop_before(Step::Open, async |progress| run(false, progress).await).await;
+    cell.member.cell().create_tenant("acme").await.unwrap();
+
+    run(true, &Silent).await.unwrap();
+    assert_eq!((cell.content("acme").await, cell.unfinished().await), (cell.content("etcd").await, Vec::new()));
+}
+
+#[tokio::test]
 async fn an_import_goes_on_after_any_step() {
     let (cell, address) = &with_etcd().await;
     let run = async |name: &str, progress: &dyn Progress| {

@@ -212,12 +212,7 @@ impl Traveller {
         }
         // The administrator gives the command again, or gives up.
         if !gives_up {
-            let mut again = self.move_to(first(), to, &Silent).await;
-            if again.is_err() && matches!(colleague, Colleague::Moves(_)) {
-                self.cancel(first()).await?;
-                again = self.move_to(first(), to, &Silent).await;
-            }
-            again.context("the repeated move")?;
+            self.move_to(first(), to, &Silent).await.context("the repeated move")?;
         }
         self.cancel(first()).await.context("cancel")?;
         self.slot.cell = self.home(&mut first()).await?.0;
