@@ -282,7 +282,8 @@ async fn an_outdated_mover_leaves_the_history_of_a_later_move() {
 
     let steps = Steps::before(Step::Prepare, async {
         let (from, to) = (&mut a.admin("a").await, &mut c.admin("c").await);
-        move_tenant(from, to, &outdated, MoveOptions::default(), &Silent).await.unwrap_err();
+        let refusal = move_tenant(from, to, &outdated, MoveOptions::default(), &Silent).await.unwrap_err();
+        assert!(refusal.to_string().contains("another history is arriving"), "{refusal}");
     });
     moved(b, "b", c, "acme", &steps).await.unwrap();
 }
@@ -317,7 +318,8 @@ async fn a_move_leaves_what_version_0_1_began_for_a_namesake_with_its_id() {
     let source = format!("move north {}", west.tenant("acme").await.unwrap().id).into_bytes();
     let begin = api::BeginRestoreRequest { name: "acme".to_string(), source, ..Default::default() };
     let id = east.admin("east").await.client.begin_restore(begin).await.unwrap().into_inner().id;
-    moved(west, "west", east, "acme", &Silent).await.unwrap_err();
+    let refusal = moved(west, "west", east, "acme", &Silent).await.unwrap_err();
+    assert!(refusal.to_string().contains("another history is arriving"), "{refusal}");
     assert_eq!(east.unfinished().await, [id]);
 }
 
